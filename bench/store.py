@@ -1,6 +1,6 @@
 """The store beside etcd and stock PySyncObj, in one run: writes, watches, a killed leader, a restart, what it costs.
 
-    python -m bench.store [--quick] [--only writes --only kills ...] [--product hasys ...] [--json FILE]
+    python -m bench.store [--quick] [--only writes --only kills ...] [--product hasys ...] [--rounds 7] [--json FILE]
 
 ``make bench-store`` installs Debian's etcd-server and etcd-client first; without them etcd is left out. Products take
 their turn for each measurement, so that other work on the computer falls on all of them. ``bench/stores.py`` says how
@@ -18,7 +18,7 @@ import shutil
 import signal
 import statistics
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -240,12 +240,27 @@ async def run(names: Sequence[str], measures: Sequence[Measure]) -> list[Row]:
 
 def show(row: Row, rows: Sequence[Row]) -> str:
     """One line of the table, with the ratio to hasys in the same measurement."""
-    first = next((r for r in rows if r["measurement"] == row["measurement"]), row)
+    same = [r for r in rows if r["measurement"] == row["measurement"]]
+    first = next(r for r in reversed(same) if r["product"] == same[0]["product"])
     cells = [f"{row['measurement']:44}", f"{row['product']:12}"]
     names = ("per second", "median ms", "p95 ms", "p99 ms", "cpu ms per write", "MB")
     cells += [f"{row[name]:10.2f}" if name in row else " " * 9 + "-" for name in names]
     ratio = row["median ms"] / first["median ms"] if "median ms" in row and first.get("median ms") else None
     return " ".join([*cells, f"{ratio:8.2f}" if ratio else " " * 7 + "-", f"{row['load']:6.1f}", row.get("note", "")])
+
+
+def beside_etcd(rows: Sequence[Row]) -> Iterator[str]:
+    """Of several rounds the medians, and how each round compares with etcd's: the load of a computer changes."""
+    rounds: dict[tuple[str, str], list[Row]] = {}
+    for row in rows:
+        rounds.setdefault((row["measurement"], row["product"]), []).append(row)
+    for (measurement, product), ours in rounds.items():
+        theirs = rounds.get((measurement, "etcd"), [])
+        for name in ("per second", "median ms"):
+            if pairs := [(a[name], b[name]) for a, b in zip(ours, theirs, strict=False) if a.get(name) and b.get(name)]:
+                middle, ratios = statistics.median(a for a, _ in pairs), sorted(a / b for a, b in pairs)
+                spread = f"{statistics.median(ratios):.2f} of etcd's ({ratios[0]:.2f} to {ratios[-1]:.2f})"
+                yield f"{measurement:44} {product:12} {middle:10.2f} {name:10} {spread}"
 
 
 def main() -> None:
@@ -254,6 +269,7 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="a few minutes: fewer clients, watchers, kills, objects")
     parser.add_argument("--only", action="append", choices=tuple(plan(QUICK)), metavar="PART", help="of %(choices)s")
     parser.add_argument("--product", action="append", choices=sorted(PRODUCTS))
+    parser.add_argument("--rounds", type=int, default=1, help="of each measurement; then also ratios to etcd")
     parser.add_argument("--json", type=Path)
     arguments = parser.parse_args()
     names = arguments.product or [n for n in PRODUCTS if "etcd" not in n or shutil.which("etcd")]
@@ -263,7 +279,9 @@ def main() -> None:
     print(f"{'measurement':44} {'product':12} {' '.join(f'{h:>10}' for h in heads)} {'ratio':>8} {'load':>6}")
     parts = plan(QUICK if arguments.quick else FULL)
     measures = [measure for part in arguments.only or parts for measure in parts[part]]
-    rows = asyncio.run(run(names, measures))
+    rows = asyncio.run(run(names, measures * arguments.rounds))
+    if arguments.rounds > 1:
+        print("", *beside_etcd(rows), sep="\n")
     if arguments.json:
         arguments.json.write_text(json.dumps({"machine": machine, "quick": arguments.quick, "rows": rows}, indent=2))
 

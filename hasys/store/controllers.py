@@ -43,7 +43,7 @@ IDLE = 5.0
 SPACING = 0.005
 """Shortest time between two looks that news ask for."""
 CALM, CALMER = 0.03, 0.3
-"""The same when the news are of resources alone, which clients and agents write in bursts: nobody's outage waits. Ten
+"""The same when the news are of resources alone, which clients and agents write in bursts: nobody's outage waits. 20
 times as long as the last look took, within these bounds: a leader with many groups has more to do than to look."""
 LONG, BREAK = 0.05, 0.005
 """Once a decision has taken so long, each of its steps is followed by a break: gRPC takes one new call in each turn of
@@ -220,7 +220,7 @@ class Controllers:
         step = self._seats.step(view)
         if step is None and self._seats.changing != view.changing:
             return _Wake(now, wrote=True)
-        rest = min(10 * (loop.time() - begun), CALMER)
+        rest = min(20 * (loop.time() - begun), CALMER)
         return _Wake(min(wake, self._seats.next_look), step is not None and await self._propose(step), rest)
 
     async def _write(self, changes: Sequence[Change], more: store_pb2.Command | None, seen: int, term: int) -> bool:

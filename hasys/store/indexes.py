@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+from collections import OrderedDict
 from functools import lru_cache
 
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
@@ -25,14 +26,17 @@ class Indexes:
         self.objects: dict[Ref, pb.Object] = {}
         self.bytes = 0
         """Size of all objects together, encoded; events and operations included."""
-        self._kinds: dict[str, dict[Ref, pb.Object]] = {}
+        self.level = common(())
+        """What every member understands: as the cluster's object says, before it is there what this one does."""
+        self._kinds: dict[str, dict[Ref, pb.Object]] = {"Event": OrderedDict()}
+        """The oldest event goes with each new one: a dict would walk over all the gaps to find it."""
+        self._sizes: dict[Ref, int] = {}
+        """Asking an object encodes it."""
         self._groups: dict[str, dict[Ref, pb.Object]] = {}
         self._claims: dict[str, dict[Ref, None]] = {}
 
-    @property
-    def level(self) -> int:
-        """What every member understands: as the cluster's object says, before it is there what this one does."""
-        return common(obj.cluster.status.level for obj in self.kind("Cluster").values())
+    def _read_level(self) -> None:
+        self.level = common(obj.cluster.status.level for obj in self.kind("Cluster").values())
 
     def kind(self, kind: str) -> dict[Ref, pb.Object]:
         return self._kinds.get(kind, {})
@@ -51,27 +55,29 @@ class Indexes:
         return tuple(self._claims.get(bare_address(address), ()))
 
     def put(self, ref: Ref, obj: pb.Object) -> None:
-        old = self.objects.get(ref)
-        if old is not None:
-            self.bytes -= old.ByteSize()
-        elif ref.kind == "VirtualIP":
+        if ref.kind == "VirtualIP" and ref not in self.objects:
             self._claims.setdefault(bare_address(obj.virtual_ip.spec.address), {})[ref] = None
-        self.bytes += obj.ByteSize()
-        self.objects[ref] = obj
+        size = obj.ByteSize()
+        self.bytes += size - self._sizes.get(ref, 0)
+        self.objects[ref], self._sizes[ref] = obj, size
         self._kinds.setdefault(ref.kind, {})[ref] = obj
         if ref.kind in _MEMBERS:
             self._groups.setdefault(ref.group, {})[ref] = obj
+        elif ref.kind == "Cluster":
+            self._read_level()
 
     def remove(self, ref: Ref) -> pb.Object:
         """Take one object out. KeyError when it is absent."""
         old = self.objects.pop(ref)
-        self.bytes -= old.ByteSize()
+        self.bytes -= self._sizes.pop(ref)
         del self._kinds[ref.kind][ref]
         if ref.kind in _MEMBERS:
             members = self._groups[ref.group]
             del members[ref]
             if not members:
                 del self._groups[ref.group]
+        if ref.kind == "Cluster":
+            self._read_level()
         if ref.kind == "VirtualIP":
             address = bare_address(old.virtual_ip.spec.address)
             claims = self._claims[address]

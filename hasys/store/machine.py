@@ -190,8 +190,8 @@ class Machine:
 
     def _note_finished(self, staged: Mapping[Ref, pb.Object | None]) -> None:
         """Sorted, so that a restored member forgets in the same order."""
-        for ref, obj in sorted(staged.items(), key=lambda item: item[0]):
-            if obj is not None and ref.kind == "Operation" and obj.operation.status.state in FINISHED:
+        for ref in sorted([ref for ref in staged if ref.kind == "Operation"]):
+            if (obj := staged[ref]) is not None and obj.operation.status.state in FINISHED:
                 self._finished.setdefault(ref)
 
     def _remove(self, ref: Ref, index: int) -> Changed:

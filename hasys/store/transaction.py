@@ -11,7 +11,7 @@ from hasys.api.schema.claims import both_farms
 from hasys.api.schema.convert import duration, seconds, timing_of
 from hasys.api.schema.farms import lasting, runs_itself
 from hasys.api.schema.flow import find_cycle
-from hasys.api.schema.kinds import KINDS, Ref, Resource, copy, inner, ref_of, resource
+from hasys.api.schema.kinds import KINDS, Ref, Resource, copy, inner, ref_of, resource, same_labels
 from hasys.model import level
 from hasys.model.farms import farm_of
 from hasys.model.timing import TimingRefused
@@ -166,7 +166,7 @@ class Transaction:
         if isinstance(before, pb.Event | pb.Operation) or isinstance(asked, pb.Event | pb.Operation):
             raise Refusal("Invalid", f"{ref}: what was asked for never changes: create another")
         respecified = before.spec != asked.spec
-        relabelled = before.metadata.labels != asked.metadata.labels
+        relabelled = not same_labels(before, asked)
         if not respecified and not relabelled:
             return
         if field := lasting(old, wanted, self._indexes.level):
@@ -382,9 +382,11 @@ class Transaction:
             raise Refusal("TooLarge", f"an event that is larger than {EVENT_BYTES} bytes")
         self.event_serial += 1
         name, new = f"e{self.event_serial}", pb.Object(event=event)
-        meta = pb.Metadata(name=name, uid=name, resource_version=self._index, created=self._command.time)
-        new.event.metadata.CopyFrom(meta)
-        if not new.event.HasField("time"):
+        meta = new.event.metadata
+        meta.Clear()
+        meta.name, meta.uid, meta.resource_version = name, name, self._index
+        meta.created.CopyFrom(self._command.time)
+        if not event.HasField("time"):
             new.event.time.CopyFrom(self._command.time)
         self.staged[Ref("Event", "", name)] = new
 

@@ -88,7 +88,8 @@ class WatchHub:
 
     def __init__(self, machine: Machine, *, history: int = HISTORY, history_bytes: int = HISTORY_BYTES) -> None:
         self._machine = machine
-        self._history: deque[tuple[int, Changed]] = deque()
+        self._history: deque[tuple[int, Changed, int]] = deque()
+        """Each change with its index and its bytes."""
         self._limit = history
         self._limit_bytes = history_bytes
         self._bytes = 0
@@ -126,12 +127,13 @@ class WatchHub:
             self.end_all("the state was replaced by a snapshot")
             return
         for change in changes:
-            self._history.append((index, change))
-            self._bytes += change.object.ByteSize()
+            size = change.object.ByteSize()
+            self._history.append((index, change, size))
+            self._bytes += size
         self._next += len(changes)
         while len(self._history) > self._limit or self._bytes > self._limit_bytes:
-            self._floor, oldest = self._history.popleft()
-            self._bytes -= oldest.object.ByteSize()
+            self._floor, _, size = self._history.popleft()
+            self._bytes -= size
         self._wake()
 
     def _wake(self) -> None:
@@ -162,7 +164,7 @@ class WatchHub:
     def _position_after(self, version: int) -> int:
         """Position of the first change after a version. From the end: who resumes was here a moment ago."""
         position = self._next
-        for index, _ in reversed(self._history):
+        for index, _, _ in reversed(self._history):
             if index <= version:
                 break
             position -= 1
@@ -220,14 +222,14 @@ class WatchHub:
         """The next answer from a position on, and where it ended. Its version is one that is complete in it: an answer
         that ends inside a large command names the version before."""
         answer, size, complete = WatchResponse(), 0, True
-        for index, change in islice(self._history, position - self.first, None):
+        for index, change, more in islice(self._history, position - self.first, None):
             if len(answer.changes) >= BATCH or size > BATCH_BYTES:
                 complete = index != version
                 break
             position, version = position + 1, index
             if (told := wanted.told_as(change)) is not None:
                 answer.changes.add(type=told, object=change.object)
-                size += change.object.ByteSize()
+                size += more
         answer.resource_version = version if complete else version - 1
         return position, version, answer
 

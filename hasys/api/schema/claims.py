@@ -101,9 +101,10 @@ def replaced(objects: Sequence[pb.Object], view: View, removed: Collection[Ref])
     """What goes and leaves its name or its address to something new of the same group."""
     found: dict[Ref, None] = {}
     for obj in objects:
-        ref, part = ref_of(obj), resource(obj)
+        ref = ref_of(obj)
         if not KINDS[ref.kind].grouped or view.get(ref) is not None:
             continue
+        part = resource(obj)
         others = [Ref(kind, ref.group, ref.name) for kind in MEMBER_KINDS if kind != ref.kind]
         if isinstance(part, pb.VirtualIP):
             holders = view.holders_of_address(claims(part)["address"])
@@ -115,6 +116,8 @@ def replaced(objects: Sequence[pb.Object], view: View, removed: Collection[Ref])
 def held(objects: Sequence[pb.Object], view: View, removed: Collection[Ref]) -> dict[Ref, Ref]:
     """Resources of the input -> what another group must let go of before they may be stored. Also where the groups have
     no node in common: the same path may be the same disk."""
+    if not any(ref_of(obj).kind in _CLAIMING for obj in objects):
+        return {}
     going: dict[tuple[str, str], list[Ref]] = {}
     disks: dict[Ref, Disk] = {}
     for kind in _CLAIMING:

@@ -70,9 +70,12 @@ def _spelled(total: int) -> str:
 
 def now() -> Timestamp:
     """The wall clock, for display only: never compared, never waited for."""
-    stamp = Timestamp()
-    stamp.FromNanoseconds(time.time_ns())
-    return stamp
+    return _timestamp(time.time_ns())
+
+
+def _timestamp(total: int) -> Timestamp:
+    whole, nanos = divmod(total, 1_000_000_000)
+    return Timestamp(seconds=whole, nanos=nanos)
 
 
 class Stamps:
@@ -95,9 +98,7 @@ class Stamps:
         if now - self._last >= self.QUIET or now - self._begun >= self.LONGEST:
             self._offset, self._begun = self._wall() - now, now
         self._last = now
-        made = Timestamp()
-        made.FromNanoseconds(now + self._offset)
-        return made
+        return _timestamp(now + self._offset)
 
 
 _STAMPS = Stamps()

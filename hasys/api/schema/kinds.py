@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias, cast
+from typing import NamedTuple, TypeAlias
 
 from google.protobuf.message import Message
 
@@ -178,7 +178,8 @@ def inner(obj: pb.Object) -> Inner:
     field = obj.WhichOneof("kind")
     if field is None:
         raise ValueError("empty envelope")
-    return cast(Inner, getattr(obj, field))
+    found: Inner = getattr(obj, field)
+    return found
 
 
 def metadata(obj: pb.Object) -> pb.Metadata:
@@ -189,6 +190,12 @@ def metadata(obj: pb.Object) -> pb.Metadata:
 def has_labels(obj: pb.Object, wanted: Mapping[str, str]) -> bool:
     """All of them, with these values."""
     return not wanted or wanted.items() <= metadata(obj).labels.items()
+
+
+def same_labels(one: Inner, other: Inner) -> bool:
+    """Most have none, and protobuf compares maps slowly."""
+    ours, theirs = one.metadata.labels, other.metadata.labels
+    return not (ours or theirs) or ours == theirs
 
 
 def ref_of(obj: pb.Object) -> Ref:
@@ -228,7 +235,8 @@ def resource(obj: pb.Object) -> Resource | None:
     field = obj.WhichOneof("kind")
     if field is None or _BY_FIELD[field].name not in _RESOURCES:
         return None
-    return cast(Resource, getattr(obj, field))
+    found: Resource = getattr(obj, field)
+    return found
 
 
 def group_of(obj: pb.Object) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from enum import Enum
 from functools import cache
 from typing import Any
 
@@ -47,6 +46,19 @@ def to_json(obj: pb.Object, *, status: bool = True) -> dict[str, Any]:
     return {"apiVersion": API_VERSION, "kind": kind.name, **data}
 
 
+def manifest_of(obj: pb.Object) -> dict[str, Any]:
+    """The same of what users write alone: identity, labels and spec."""
+    kind, message = kind_of(obj), inner(obj)
+    assert kind is not None
+    assert not isinstance(message, pb.Event), "nobody writes one"
+    meta, spec = message.metadata, type(message.spec)()
+    spec.CopyFrom(message.spec)  # type: ignore[arg-type]  # both are of one kind
+    fill_defaults(spec)
+    named = {"name": meta.name, "group": meta.group, "labels": {key: meta.labels[key] for key in sorted(meta.labels)}}
+    written = {key: value for key, value in named.items() if value}
+    return {"apiVersion": API_VERSION, "kind": kind.name, "metadata": written, "spec": message_to_json(spec)}
+
+
 def to_yaml(obj: pb.Object, *, status: bool = True) -> str:
     """The same as YAML, ready to be applied again."""
     return dump(to_json(obj, status=status))
@@ -73,42 +85,30 @@ def message_to_json(message: Message) -> Any:
 
 
 def _fields(message: Message) -> dict[str, Any]:
-    shown = {}
-    for name, spelling, told, show in _columns(message.DESCRIPTOR):
-        if told is _Told.PRESENT and not message.HasField(name):
-            continue
-        value = getattr(message, name)
-        if value or told is not _Told.FULL:
+    shown, given = {}, dict(message.ListFields())
+    for descriptor, spelling, always, show in _columns(message.DESCRIPTOR):
+        value = given.get(descriptor, always)
+        if value is not None:
             shown[spelling] = value if show is None else show(value)
     return shown
-
-
-class _Told(Enum):
-    """When a field is shown. Empty text, lists, mappings and absent messages are left out; numbers, truth values and
-    names never are."""
-
-    ALWAYS = 1
-    PRESENT = 2
-    FULL = 3
 
 
 _Show = Callable[[Any], Any]
 
 
 @cache
-def _columns(descriptor: Descriptor) -> tuple[tuple[str, str, _Told, _Show | None], ...]:
-    """Of each field its name, its spelling, when it is shown, and how: None as it is."""
-    return tuple(
-        (field.name, field.spelling, _told(field, descriptor), _shower(field)) for field in fields_of(descriptor)
-    )
+def _columns(descriptor: Descriptor) -> tuple[tuple[FieldDescriptor, str, Any, _Show | None], ...]:
+    """Of each field its spelling, what stands for it when it is not set, and how it is shown: None as it is."""
+    return tuple((f.descriptor, f.spelling, _unset(f, descriptor), _shower(f)) for f in fields_of(descriptor))
 
 
-def _told(field: Field, of: Descriptor) -> _Told:
-    if field.descriptor.has_presence and not field.repeated:
-        return _Told.PRESENT
+def _unset(field: Field, of: Descriptor) -> Any:
+    """None: it is left out, as empty text, lists, mappings and absent messages are; numbers, truth values and names are
+    not."""
     unstored = of is pb.Metadata.DESCRIPTOR  # no version to show yet
     text = field.descriptor.type == FieldDescriptor.TYPE_STRING
-    return _Told.FULL if field.repeated or unstored or text else _Told.ALWAYS
+    left_out = field.repeated or field.descriptor.has_presence or unstored or text
+    return None if left_out else field.descriptor.default_value
 
 
 def _shower(field: Field) -> _Show | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 from typing import Any
@@ -49,6 +49,9 @@ class Field:
     form: Callable[[str], str] | None
     """Checks the text form of a value; ``key_form`` that of a map's key."""
     key_form: Callable[[str], str] | None
+    required: bool
+    most: int
+    """Characters or items; 0: the rule says nothing."""
     needed: bool
     """Its absence may be a fault: it is looked at although it is not set."""
 
@@ -92,6 +95,8 @@ def _field(one: FieldDescriptor) -> Field:
         longest=nanoseconds(parse_duration(rule.max_duration)) if rule.max_duration else 0,
         form=CHECKS.get(rule.format),
         key_form=CHECKS.get(rule.key_format),
+        required=rule.required,
+        most=rule.max_length,
         needed=rule.required or rule.min_items > 0 or (rule.has_minimum and rule.minimum > 0 and not one.has_presence),
     )
 
@@ -111,54 +116,44 @@ def _defaulted(descriptor: Descriptor) -> tuple[Field, ...]:
 
 def fill_defaults(message: Message) -> None:
     """Write every absent field that has a default, in this message and in those it holds."""
-    for fill in _fillers(message.DESCRIPTOR):
-        fill(message)
+    given = dict(message.ListFields())
+    for descriptor, field, fill in _fillers(message.DESCRIPTOR):
+        value = given.get(descriptor)
+        if value is None or (isinstance(value, str) and not value):
+            if fill is not None:
+                fill(message)
+        elif field.message is not None:
+            for one in value.values() if field.map else value if field.repeated else (value,):
+                fill_defaults(one)
 
 
 @cache
-def _fillers(descriptor: Descriptor) -> tuple[Callable[[Message], None], ...]:
-    """What fills the fields of such a message, one after the other."""
-    fillers: list[Callable[[Message], None]] = []
-    for field in _defaulted(descriptor):
-        if field.rule.default_value and (fill := _filler(field)) is not None:
-            fillers.append(fill)
-        if field.message is not None:
-            fillers.append(_within(field))
-    return tuple(fillers)
-
-
-def _within(field: Field) -> Callable[[Message], None]:
-    """For the messages in a field."""
-    name = field.name
-
-    def of_one(message: Message) -> None:
-        if message.HasField(name):
-            fill_defaults(getattr(message, name))
-
-    def of_each(message: Message) -> None:
-        value = getattr(message, name)
-        for one in value.values() if field.map else value:
-            fill_defaults(one)
-
-    return of_each if field.repeated else of_one
+def _fillers(descriptor: Descriptor) -> tuple[tuple[FieldDescriptor, Field, Callable[[Message], None] | None], ...]:
+    return tuple((field.descriptor, field, _filler(field)) for field in _defaulted(descriptor))
 
 
 def _filler(field: Field) -> Callable[[Message], None] | None:
-    """None: what the field is without a value, as the first one of an enum, is its default."""
+    """None: it has no default, or that is what it is without a value, as the first one of an enum."""
     name, default = field.name, field.rule.default_value
+    if not default:
+        return None
     if field.duration:
-        return _absent(name, lambda message: getattr(message, name).CopyFrom(_duration(default)))
+        return lambda message: getattr(message, name).CopyFrom(_duration(default))
     if field.message is not None:
-        return _absent(name, lambda message: getattr(message, name).SetInParent())
+        return lambda message: getattr(message, name).CopyFrom(_all_defaults(type(getattr(message, name))))
     if field.descriptor.type == FieldDescriptor.TYPE_STRING:
-        return lambda message: None if getattr(message, name) else setattr(message, name, default)
+        return lambda message: setattr(message, name, default)
     if field.descriptor.type in _INTEGERS and field.descriptor.has_presence:
-        return _absent(name, lambda message: setattr(message, name, int(default)))
+        return lambda message: setattr(message, name, int(default))
     return None
 
 
-def _absent(name: str, fill: Callable[[Message], None]) -> Callable[[Message], None]:
-    return lambda message: None if message.HasField(name) else fill(message)
+@cache
+def _all_defaults(kind: type[Message]) -> Message:
+    """Only to be copied."""
+    message = kind()
+    fill_defaults(message)
+    return message
 
 
 @cache
@@ -180,93 +175,120 @@ def _default(descriptor: Descriptor, name: str) -> Duration:
 # ---------------------------------------------------------------- checks
 
 
-def check(message: Message, path: str) -> Iterator[Problem]:
+def check(message: Message, path: str) -> list[Problem]:
     """Everything that the rules find wrong in a message at this path. Never raises."""
-    present = {descriptor.name for descriptor, _ in message.ListFields()}
-    unnamed = shorthand_of(message.DESCRIPTOR)  # in a manifest their values stand where the message would
-    for field in fields_of(message.DESCRIPTOR):
-        if not field.needed and field.name not in present:
-            continue
-        here = path if field.name in unnamed else ".".join(filter(None, (path, field.spelling)))
-        value = getattr(message, field.name)
-        if field.map:
-            yield from _check_map(value, field, here)
-        elif field.repeated:
-            yield from _check_list(value, field, here)
-        elif field.descriptor.message_type is not None:
-            yield from _check_message(message, value, field, here)
-        else:
-            yield from _check_scalar(value, field, here)
-    for names, required in unions_of(message.DESCRIPTOR):
-        yield from _check_union(message, names, required, present, path)
+    return [(f"{path}{below}" if path else below.removeprefix("."), why) for below, why in _problems(message)]
 
 
-def _check_map(value: Any, field: Field, path: str) -> Iterator[Problem]:
-    yield from _check_count(len(value), field, path)
+def _problems(message: Message) -> list[Problem]:
+    """Paths are those below the message, and are made for what is wrong alone: nearly everything is right."""
+    found: list[Problem] = []
+    given = dict(message.ListFields())
+    checks, unions = _checks(message.DESCRIPTOR)
+    for descriptor, field, step, look in checks:
+        value = given.get(descriptor)
+        if value is None:
+            if not field.needed:
+                continue
+            absent = descriptor.message_type is not None and not field.repeated
+            value = None if absent else getattr(message, field.name)
+        if wrong := look(value, field):
+            found += [(step + below, why) for below, why in wrong]
+    for among, required in unions:
+        found += _check_union([name for one, name in among.items() if one in given], among.values(), required)
+    return found
+
+
+_Look = Callable[[Any, Field], Sequence[Problem]]
+_Union = tuple[dict[FieldDescriptor, str], bool]
+
+
+@cache
+def _checks(descriptor: Descriptor) -> tuple[list[tuple[FieldDescriptor, Field, str, _Look]], list[_Union]]:
+    """Each field with its part of a path and what checks it; each union with the spellings of its fields."""
+    unnamed = shorthand_of(descriptor)  # in a manifest their values stand where the message would
+    fields = {field.name: field for field in fields_of(descriptor)}
+    checks = [(f.descriptor, f, "" if f.name in unnamed else f".{f.spelling}", _look(f)) for f in fields.values()]
+    unions = [
+        ({fields[name].descriptor: fields[name].spelling for name in names}, required)
+        for names, required in unions_of(descriptor)
+    ]
+    return checks, unions
+
+
+def _look(field: Field) -> _Look:
+    if field.repeated:
+        return _check_map if field.map else _check_list
+    return _check_message if field.descriptor.message_type is not None else _check_scalar
+
+
+def _check_map(value: Any, field: Field) -> list[Problem]:
+    found = _check_count(len(value), field)
     for key in sorted(value):
-        here = f"{path}.{key[:60]}"
         problem = field.key_form(key) if field.key_form else _check_text(key, 256)
-        if problem:
-            yield here, problem
-        yield from _check_item(value[key], field, here)
+        for below, why in (*_here(problem), *_check_item(value[key], field)):
+            found.append((f".{key[:60]}{below}", why))
+    return found
 
 
-def _check_list(value: Any, field: Field, path: str) -> Iterator[Problem]:
-    yield from _check_count(len(value), field, path)
+def _check_list(value: Any, field: Field) -> list[Problem]:
+    found = _check_count(len(value), field)
     for number, item in enumerate(value[: MOST_ITEMS + 1]):
-        yield from _check_item(item, field, f"{path}[{number}]")
+        for below, why in _check_item(item, field):
+            found.append((f"[{number}]{below}", why))
+    return found
 
 
-def _check_item(item: Any, field: Field, path: str) -> Iterator[Problem]:
+def _check_item(item: Any, field: Field) -> list[Problem]:
     if field.message is not None:
-        yield from check(item, path)
-    elif isinstance(item, str) and (problem := _check_text(item, LONGEST_TEXT) or _form(field.form, item)):
-        yield path, problem
+        return _problems(item)
+    return _here(_check_text(item, LONGEST_TEXT) or _form(field.form, item)) if isinstance(item, str) else []
 
 
-def _check_count(count: int, field: Field, path: str) -> Iterator[Problem]:
-    most = field.rule.max_length or MOST_ITEMS
+def _here(why: str) -> list[Problem]:
+    return [("", why)] if why else []
+
+
+def _check_count(count: int, field: Field) -> list[Problem]:
+    most, least = field.most or MOST_ITEMS, max(field.rule.min_items, field.required)
     if count > most:
-        yield path, f"{count} items: at most {most}"
-    elif count < field.rule.min_items or (field.rule.required and not count):
-        least = max(field.rule.min_items, 1)
-        yield path, f"must have at least {least} item{'s' if least > 1 else ''}"
+        return _here(f"{count} items: at most {most}")
+    return _here(f"must have at least {least} item{'s' if least > 1 else ''}") if count < least else []
 
 
-def _check_message(parent: Message, value: Any, field: Field, path: str) -> Iterator[Problem]:
-    if not parent.HasField(field.name):
-        if field.rule.required:
-            yield path, "is missing"
-    elif field.duration:
-        yield from _check_duration(value, field, path)
-    elif field.message is not None:
-        yield from check(value, path)
+def _check_message(value: Any, field: Field) -> list[Problem]:
+    if value is None:
+        return _here("is missing") if field.required else []
+    if field.duration:
+        return _check_duration(value, field)
+    return _problems(value) if field.message is not None else []
 
 
-def _check_duration(value: Duration, field: Field, path: str) -> Iterator[Problem]:
-    total = nanoseconds(value)
-    if total < field.shortest or (value.seconds > 0 > value.nanos) or not -1e9 < value.nanos < 1e9:
-        yield path, f"{show_duration(value)} is too short: at least {field.rule.min_duration or '0s'}"
-    elif field.longest and total > field.longest:
-        yield path, f"{show_duration(value)} is too long: at most {field.rule.max_duration}"
+def _check_duration(value: Duration, field: Field) -> list[Problem]:
+    whole, nanos = value.seconds, value.nanos
+    total = whole * 1_000_000_000 + nanos
+    if total < field.shortest or (whole > 0 > nanos) or not -1e9 < nanos < 1e9:
+        return _here(f"{show_duration(value)} is too short: at least {field.rule.min_duration or '0s'}")
+    if field.longest and total > field.longest:
+        return _here(f"{show_duration(value)} is too long: at most {field.rule.max_duration}")
+    return []
 
 
-def _check_scalar(value: Any, field: Field, path: str) -> Iterator[Problem]:
+def _check_scalar(value: Any, field: Field) -> list[Problem]:
     rule = field.rule
-    if rule.required and not value:
-        yield path, "is missing"
-    elif isinstance(value, str):
-        if problem := _check_text(value, rule.max_length or LONGEST_TEXT) or (value and _form(field.form, value)):
-            yield path, problem
-    elif field.descriptor.enum_type is not None:
-        if value not in field.descriptor.enum_type.values_by_number:
-            names = ", ".join(one.name for one in field.descriptor.enum_type.values)
-            yield path, f"{value} is unknown: use one of {names}"
+    if field.required and not value:
+        return _here("is missing")
+    if isinstance(value, str):
+        return _here(_check_text(value, field.most or LONGEST_TEXT) or (value and _form(field.form, value)))
+    if (enum := field.descriptor.enum_type) is not None:
+        if value not in enum.values_by_number:
+            return _here(f"{value} is unknown: use one of {', '.join(one.name for one in enum.values)}")
     elif isinstance(value, int):
         if rule.has_minimum and value < rule.minimum:
-            yield path, f"{value} is too small: at least {rule.minimum}"
-        elif rule.has_maximum and value > rule.maximum:
-            yield path, f"{value} is too large: at most {rule.maximum}"
+            return _here(f"{value} is too small: at least {rule.minimum}")
+        if rule.has_maximum and value > rule.maximum:
+            return _here(f"{value} is too large: at most {rule.maximum}")
+    return []
 
 
 def _check_text(text: str, longest: int) -> str:
@@ -279,17 +301,10 @@ def _form(check_form: Callable[[str], str] | None, text: str) -> str:
     return check_form(text) if check_form is not None else ""
 
 
-def _check_union(
-    message: Message, names: tuple[str, ...], required: bool, present: set[str], path: str
-) -> Iterator[Problem]:
-    given = [name for name in names if name in present]
-    if len(given) == 1 or not (given or required):
-        return
-    spellings = {field.name: field.spelling for field in fields_of(message.DESCRIPTOR)}
-    if given:
-        yield path, f"has both {' and '.join(spellings[name] for name in given)}: give one of them"
-    else:
-        yield path, f"must have one of {' or '.join(spellings[name] for name in names)}"
+def _check_union(given: Sequence[str], among: Iterable[str], required: bool) -> list[Problem]:
+    if len(given) > 1:
+        return _here(f"has both {' and '.join(given)}: give one of them")
+    return _here(f"must have one of {' or '.join(among)}") if required and not given else []
 
 
 # ---------------------------------------------------------------- immutable fields

@@ -231,9 +231,9 @@ class _Input:
     def _unique_name(self, ref: Ref) -> Iterator[Fault]:
         first = self._names.setdefault((ref.group, ref.name), ref)
         others = [first] if first != ref else []
-        for kind in MEMBER_KINDS:
+        for kind in MEMBER_KINDS if self._view.get(ref) is None else ():  # what is stored has its name already
             other = Ref(kind, ref.group, ref.name)
-            if other not in (ref, first) and self._view.get(other) is not None and not self._goes(other):
+            if other != first and self._view.get(other) is not None and not self._goes(other):
                 others.append(other)
         for other in others:
             why = f"{other} has this name in group {ref.group!r} already: choose another"

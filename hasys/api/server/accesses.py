@@ -99,5 +99,5 @@ def _deciding(obj: pb.Object) -> object:
         case "cluster":
             return obj.cluster.status.level
         case "group":
-            return dict(obj.group.metadata.labels)
+            return dict(labels) if (labels := obj.group.metadata.labels) else {}
     return metadata(obj).uid, metadata(obj).generation

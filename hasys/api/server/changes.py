@@ -8,8 +8,8 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from hasys.api.schema.convert import stamp
-from hasys.api.schema.kinds import Ref, copy, inner, ref_of
-from hasys.api.schema.render import to_json
+from hasys.api.schema.kinds import Ref, inner, ref_of, same_labels
+from hasys.api.schema.render import manifest_of
 from hasys.model import events
 from hasys.model.lines import one_line
 from hasys.store.machine import Machine
@@ -30,6 +30,7 @@ _HIDDEN = ".env."
 """Where passwords stand at times; an event may be mailed."""
 _NONE = object()
 """No value at all."""
+_COMPACT = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":"))
 
 
 async def events_of(
@@ -73,31 +74,22 @@ def same_intent(old: pb.Object, new: pb.Object) -> bool:
     before, after = inner(old), inner(new)
     if isinstance(before, pb.Event) or isinstance(after, pb.Event):
         return False
-    return before.spec == after.spec and before.metadata.labels == after.metadata.labels
-
-
-def _wanted(obj: pb.Object) -> pb.Object:
-    """What users write: identity, labels and spec."""
-    kept = copy(obj)
-    message = inner(kept)
-    meta = message.metadata
-    message.metadata.CopyFrom(pb.Metadata(name=meta.name, group=meta.group, labels=meta.labels))
-    message.ClearField("status")  # type: ignore[arg-type]  # events have none, and are never applied
-    return kept
+    return before.spec == after.spec and same_labels(before, after)
 
 
 def _event(ref: Ref, old: pb.Object | None, new: pb.Object | None, actor: str) -> pb.Event:
-    before = to_json(_wanted(old)) if old is not None else {}
+    before = manifest_of(old) if old is not None else {}
     if new is None:
         event = _of("ObjectDeleted", actor, object=ref)
     elif old is None:
         event = _of("ObjectCreated", actor, object=ref)
     else:
-        cause = difference(before, to_json(_wanted(new)))
+        cause = difference(before, manifest_of(new))
         event = _of("ObjectChanged", actor, object=ref, cause=cause)
         event.cause = cause
-    event.regarding.CopyFrom(ref.key())
-    event.before = json.dumps(before, ensure_ascii=False, separators=(",", ":")) if before else ""
+    regarding = event.regarding
+    regarding.kind, regarding.group, regarding.name = ref
+    event.before = _COMPACT.encode(before) if before else ""
     if event.ByteSize() > KEPT:
         event.ClearField("before")
     return event
@@ -124,6 +116,9 @@ def _differing(old: Any, new: Any, path: str) -> Iterator[tuple[str, Any, Any]]:
             before, after = old.get(key, _NONE), new.get(key, _NONE)
             if before != after:
                 yield from _differing(before, after, f"{path}.{key}" if path else key)
+        return
+    if not isinstance(old, dict | list) and not isinstance(new, dict | list):
+        yield path, old, new
         return
     was, will = dict(leaves(old, path)), dict(leaves(new, path))
     for field in dict.fromkeys((*was, *will)):

@@ -38,9 +38,9 @@ def _open(objects: Iterable[pb.Object], machine: Machine) -> Iterator[tuple[pb.O
     objects = list(objects)
     groups = {obj.group.metadata.name: obj.group for obj in objects if obj.HasField("group")}
     for obj in objects:
-        vip = obj.virtual_ip
-        if not obj.HasField("virtual_ip") or vip.spec.HasField("interface"):
+        if not obj.HasField("virtual_ip") or obj.virtual_ip.spec.HasField("interface"):
             continue
+        vip = obj.virtual_ip
         group = groups.get(vip.metadata.group) or machine.group(vip.metadata.group)
         nodes = list(vip.spec.nodes) or ([node.name for node in group.spec.nodes] if group is not None else [])
         stored = machine.get(ref_of(obj))
@@ -84,12 +84,13 @@ def _within(network: ipaddress.IPv4Network | ipaddress.IPv6Network, own: Mapping
 
 def taken(objects: Iterable[pb.Object], machine: Machine, figures: Figures) -> Iterator[Fault]:
     """As the nodes told lately; what they did not tell yet they refuse themselves."""
+    new = list(_new(objects, machine))
     own: dict[str, tuple[str, str]] = {}
-    for node in machine.list("Node"):
+    for node in machine.list("Node") if new else ():
         told = figures.of(node.node.metadata.name)
         for address, interface in told.addresses.items() if told is not None else ():
             own.setdefault(address, (node.node.metadata.name, interface))
-    for ref, field, address in _new(objects, machine):
+    for ref, field, address in new:
         if address in own:
             node_name, interface = own[address]
             mend = "use a free one, or take it from that server first"

@@ -352,19 +352,20 @@ async def _anew(write: Callable[[int], Awaitable[_Answer]], *changed: type[Hasys
 
 def _needs(obj: pb.Object) -> tuple[str, int]:
     """What of it is new, and from which level on it may be stored."""
-    spec = obj.monitor.spec
-    if spec.HasField("copy") or spec.action == mpb.MonitorSpec.Prefer:
-        return "this monitor", level.PREFERENCES
-    if obj.group.spec.HasField("drill"):
-        return "a schedule of drills", level.DRILLS
-    if obj.config_file.spec.HasField("check"):
-        return "the check of a file", level.CHECKED
-    if obj.group.spec.mode == pb.GroupSpec.Farm:
-        return "mode Farm", level.FARMS
-    if obj.virtual_ip.spec.nodes:
-        return "an address of some nodes", level.HISTORIES
-    if any(node.HasField("takeover") for node in obj.group.spec.nodes):
-        return "takeover of a group's node", level.SITES
-    if obj.group.spec.needs:
-        return "a group that needs others", level.FARMS
-    return f"kind {ref_of(obj).kind}", level.of_kind(ref_of(obj).kind)
+    kind = ref_of(obj).kind
+    match kind:
+        case "Monitor" if obj.monitor.spec.HasField("copy") or obj.monitor.spec.action == mpb.MonitorSpec.Prefer:
+            return "this monitor", level.PREFERENCES
+        case "ConfigFile" if obj.config_file.spec.HasField("check"):
+            return "the check of a file", level.CHECKED
+        case "VirtualIP" if obj.virtual_ip.spec.nodes:
+            return "an address of some nodes", level.HISTORIES
+        case "Group" if obj.group.spec.HasField("drill"):
+            return "a schedule of drills", level.DRILLS
+        case "Group" if obj.group.spec.mode == pb.GroupSpec.Farm:
+            return "mode Farm", level.FARMS
+        case "Group" if any(node.HasField("takeover") for node in obj.group.spec.nodes):
+            return "takeover of a group's node", level.SITES
+        case "Group" if obj.group.spec.needs:
+            return "a group that needs others", level.FARMS
+    return f"kind {kind}", level.of_kind(kind)

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import socket
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import grpc
@@ -18,6 +19,7 @@ from hasys.api.client.behalf import ON_BEHALF
 from hasys.api.client.tls import SERVER_OPTIONS, Identity
 from hasys.api.schema.errors import to_status
 from hasys.api.schema.kinds import Ref
+from hasys.api.server.batching import Batching
 from hasys.api.server.calls import Call, Method, Writer, methods
 from hasys.api.server.checks import Checks
 from hasys.api.server.forwarding import Forwarder, no_leader
@@ -42,6 +44,8 @@ from hasys.v1 import objects_pb2 as pb
 SERVICES = tuple(f"hasys.v1.{name}" for name in ("Resources", "Operations", "Status", "WhatIf", "Nodes", "Maintenance"))
 STATUS_GET, STATUS_WATCH = "/hasys.v1.Status/Get", "/hasys.v1.Status/Watch"
 """Answered by any member when there is no leader to ask."""
+BATCHED = tuple(f"/hasys.v1.Resources/{name}" for name in ("Apply", "Delete", "Report"))
+"""What many may write at once."""
 BIND_AGAIN = 1.0
 """Seconds between attempts to listen on an address that this machine does not have yet."""
 CALLS = 5_000
@@ -93,6 +97,7 @@ class ApiServer:
             always=("hasys.v1.Status",),
             led=lambda: self._engine.status().leader is not None and self._is_member(),
         )
+        self._batching = Batching()
         self._led = False
         self.bound: dict[str, int] = {}
         """Address -> port, of what is listened on."""
@@ -215,7 +220,7 @@ class ApiServer:
 
     def unary(self, method: Method) -> Callable[[Message, Any], Any]:
         """The handler of a unary RPC on the leader."""
-        serve = method.serve
+        serve, batched = method.serve, method.path in BATCHED
         assert serve is not None
 
         async def handle(request: Message, context: Any) -> Message:
@@ -228,7 +233,8 @@ class ApiServer:
                     raise Unavailable(no_leader(self._engine, self._config.name))
                 if is_told_by_the_way(request):
                     return await serve(request, call)
-                return await answer_confirmed(self._engine, serve(request, call), call)
+                answer = self._batching.served(partial(serve, request, call)) if batched else serve(request, call)
+                return await answer_confirmed(self._engine, answer, call)
             except HasysError as e:
                 await context.abort(*to_status(e))
                 raise AssertionError("unreachable") from None

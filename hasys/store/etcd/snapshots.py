@@ -6,7 +6,7 @@ import secrets
 import zlib
 
 from hasys.model.errors import Unavailable
-from hasys.store.etcd.keys import PIECE, Saved, after, delete, has, pieces_of, put
+from hasys.store.etcd.keys import Saved, after, delete, has, pieces_of, put
 from hasys.store.etcd.leading import Leader
 from hasys.store.etcd.log import PATIENCE, Log
 from hasys.store.etcd.v3 import rpc_pb2 as pb
@@ -15,12 +15,13 @@ from hasys.store.port import StateMachine
 BATCH = 100
 """Operations of one transaction: etcd takes 128."""
 ENTRIES = 5_000
-"""After so many entries, or as many bytes as the last snapshot had, there is another one."""
+BYTES = 16 * 1024 * 1024
+"""After so many entries or bytes there is another one; the bytes of the last one count, if those are more."""
 
 
 def is_due(log: Log) -> bool:
     kept = len(log.replay.kept)
-    return kept >= ENTRIES or (kept > BATCH and log.replay.size > max(4 * PIECE, log.saved.size))
+    return kept >= ENTRIES or (kept > BATCH and log.replay.size > max(BYTES, log.saved.size))
 
 
 async def save(log: Log, machine: StateMachine, leader: Leader) -> None:

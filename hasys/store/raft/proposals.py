@@ -20,12 +20,10 @@ MAX_COMMAND = 4 * 1024 * 1024
 MAX_WAITING = 4096
 """Proposals that wait for a leader."""
 SIBLINGS = 4
-"""With so many proposals open, or in the last batch, their callers are many: new ones are gathered, so that one disk
-job, one message to each follower and one wake-up of their callers serve several. Few callers never wait."""
-GATHER, GATHER_MANY, MANY = 0.006, 0.010, 20
-"""Least seconds between two batches then, and from so many proposals in one on."""
+"""While so many proposals are open, new ones wait until those are answered, and then go together: one disk job and one
+message to each follower serve them all. Few callers never wait."""
 LONGEST = 1.0
-"""Most seconds between them."""
+"""Most seconds that they wait so."""
 RETRY = 0.02
 """Seconds before a proposal that was not accepted is handed in again."""
 
@@ -59,10 +57,7 @@ class Proposals:
         self._open = 0
         """Proposals that the core has and has not answered."""
         self._batch_at = float("-inf")
-        """When the core was given proposals last, and how many."""
-        self._batch = 0
-        self._took = 0.0
-        """Seconds until all of the last batch were answered."""
+        """When the core was given proposals last."""
         self._gathering = Alarm(pump_soon)
 
     @property
@@ -95,24 +90,17 @@ class Proposals:
         return result
 
     def _batch_due(self, now: float) -> bool:
-        """Shall waiting proposals be handed in now? Otherwise the time is set when they will be: once the last batch is
-        answered, and its callers are back or as much time again has passed. So the slower this machine is, the more go
-        together."""
-        callers = max(self._open, self._batch)
-        pause = max(GATHER if callers < MANY else GATHER_MANY, 2 * self._took)
-        due = self._batch_at + (LONGEST if self._open else min(pause, LONGEST))
-        back = not self._open and len(self._waiting) >= callers
-        if callers < SIBLINGS or back or now >= due:
+        """Shall waiting proposals be handed in now? Otherwise the time is set when they will be at the latest."""
+        if self._open < SIBLINGS or now >= self._batch_at + LONGEST:
             return True
         if self._waiting:
-            self._gathering.set(due)
+            self._gathering.set(self._batch_at + LONGEST)
         return False
 
     def hand_in(self, core: Taker, now: float) -> None:
         """Give waiting proposals to the core while it can take them, and when the next batch is due."""
         if not self._waiting or not self._batch_due(now):
             return
-        self._batch = len(self._waiting)
         while self._waiting and core.takes_proposals():
             proposal = self._waiting.popleft()
             if proposal.future.done():
@@ -126,8 +114,6 @@ class Proposals:
         def done(result: Applied | Failure | HasysError) -> None:
             self._open -= 1
             loop = asyncio.get_running_loop()
-            if not self._open:
-                self._took = loop.time() - self._batch_at
             if self._waiting and self._batch_due(loop.time()):
                 self._pump_soon()
             if proposal.future.done():

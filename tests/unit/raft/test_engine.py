@@ -127,7 +127,6 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
 async def test_many_callers_share_disk_jobs_and_none_waits_for_ever(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(proposals, "GATHER", 0.05)
     engine = cluster.running[cluster.leader() or ""].engine
     batches: list[int] = []
     hand_in = engine._proposals.hand_in
