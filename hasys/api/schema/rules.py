@@ -10,6 +10,7 @@ from typing import Any
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
 
 from hasys.api.schema.convert import nanoseconds, parse_duration, seconds, show_duration
 from hasys.api.schema.formats import CHECKS
@@ -140,20 +141,14 @@ def _filler(field: Field) -> Callable[[Message], None] | None:
     if field.duration:
         return lambda message: getattr(message, name).CopyFrom(_duration(default))
     if field.message is not None:
-        return lambda message: getattr(message, name).CopyFrom(_all_defaults(type(getattr(message, name))))
+        whole = GetMessageClass(field.message)()
+        fill_defaults(whole)
+        return lambda message: getattr(message, name).CopyFrom(whole)
     if field.descriptor.type == FieldDescriptor.TYPE_STRING:
         return lambda message: setattr(message, name, default)
     if field.descriptor.type in _INTEGERS and field.descriptor.has_presence:
         return lambda message: setattr(message, name, int(default))
     return None
-
-
-@cache
-def _all_defaults(kind: type[Message]) -> Message:
-    """Only to be copied."""
-    message = kind()
-    fill_defaults(message)
-    return message
 
 
 @cache
