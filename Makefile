@@ -156,8 +156,9 @@ etcd: $(STAMP)  ## a cluster that keeps its state in etcd: engine, simulation, c
 	@$(MAKE) matrix-etcd
 
 matrix-etcd: $(STAMP)  ## the failover tests on a cluster that keeps its state in etcd (root, long); ARGS="-x"
+	@sh tools/debian.sh etcd-client
 	@HASYS_LAB_STORE=etcd $(BIN)/pytest -q tests/lab/test_failover_loss.py tests/lab/test_failover_processes.py \
-		tests/matrix/test_conditions.py tests/matrix/test_processes.py $(ARGS)
+		tests/lab/test_public_network.py tests/matrix $(ARGS)
 
 matrix: $(STAMP)  ## every test that docs/matrix.md names, fault by fault (root, long); ARGS="-x"
 	@$(BIN)/python -m tests.matrix $(ARGS)

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+from hasys.lab.shell import LabError, until
 from tests.certs import Files, issue, make_ca
 from tests.lab.watched import Cluster, Lab
 
@@ -35,6 +39,31 @@ class EtcdCluster(Cluster):
         places = [word for place in access["servers"] for word in ("--etcd", place)]
         tls = ("--etcd-ca", access["ca"], "--etcd-cert", access["certificate"], "--etcd-key", access["key"])
         super().__init__(lab, profile="wan", options=["--store", "etcd", *places, *tls])
+        self._etcdctl = (
+            "etcdctl", f"--endpoints={','.join(access['servers'])}", "--cacert", access["ca"], "--cert",
+            access["certificate"], "--key", access["key"], "--write-out=json",
+        )  # fmt: skip
+
+    def replace_server(self, name: str) -> None:
+        """One that has lost its data joins as another one, as etcd's "Runtime reconfiguration" says."""
+        machine, argv = self.machine(name), self.lab.servers[name]
+        listed = json.loads(machine.run(*self._etcdctl, "member", "list"))["members"]
+        (old,) = (member for member in listed if member.get("name") == name)
+        for step in (("remove", f"{old['ID']:x}"), ("add", name, f"--peer-urls={','.join(old['peerURLs'])}")):
+            until(partial(self._is_taken, name, step), 20, "etcd to take a change of its members", every=0.5)
+        machine.run("rm", "-rf", argv[argv.index("--data-dir") + 1])
+        self.lab.servers[name] = (*argv, "--initial-cluster-state", "existing")
+        machine.spawn(*self.lab.servers[name])
+
+    def _is_taken(self, name: str, step: Sequence[str]) -> bool:
+        """etcd refuses until the others have been connected for five seconds."""
+        try:
+            self.machine(name).run(*self._etcdctl, "member", *step)
+        except LabError as e:
+            if "unhealthy cluster" not in str(e):
+                raise
+            return False
+        return True
 
 
 def servers_for(lab: EtcdLab) -> dict[str, Any]:

@@ -154,10 +154,17 @@ def lab_or_skip(kind: type[Lab] = Lab) -> Iterator[Lab]:
         yield made
 
 
+@contextmanager
+def cluster_or_skip(*, in_etcd: bool = IN_ETCD) -> Iterator[Cluster]:
+    """In a lab of its own, not started yet."""
+    with lab_or_skip(EtcdLab if in_etcd else Lab) as lab:
+        yield EtcdCluster(lab) if isinstance(lab, EtcdLab) else Cluster(lab)
+
+
 def raise_stage(*, in_etcd: bool = IN_ETCD) -> Iterator[Stage]:
     """Build everything; take it down when resumed."""
-    with lab_or_skip(EtcdLab if in_etcd else Lab) as lab:
-        cluster = EtcdCluster(lab) if isinstance(lab, EtcdLab) else Cluster(lab)
+    with cluster_or_skip(in_etcd=in_etcd) as cluster:
+        lab = cluster.lab
         cluster.start()
         cluster.wait_ready(2 * READY)
         cluster.apply(MANIFEST)

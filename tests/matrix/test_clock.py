@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
 
 import pytest
 
-from tests.lab.stage import GROUP, MANIFEST, VIP, pause
-from tests.lab.watched import Cluster, Lab
+from tests.lab.stage import GROUP, MANIFEST, VIP, cluster_or_skip, pause
+from tests.lab.watched import Cluster
 from tests.matrix.clocks import build
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 HOURS = 5 * 3600
+
+
+@pytest.fixture
+def cluster() -> Iterator[Cluster]:
+    with cluster_or_skip() as made:
+        yield made
 
 
 def jump(cluster: Cluster, seconds: dict[str, int]) -> None:
@@ -30,11 +37,11 @@ def now_on(cluster: Cluster, library: Path, name: str) -> float:
 
 
 @proves("row-24")
-def test_row_24_a_wall_clock_that_jumps_by_hours_moves_nothing(lab: Lab, tmp_path: Path) -> None:
+def test_row_24_a_wall_clock_that_jumps_by_hours_moves_nothing(cluster: Cluster, tmp_path: Path) -> None:
     library = build(tmp_path)
     if library is None:
         pytest.skip("needs a C compiler, to give each machine a wall clock of its own")
-    cluster = Cluster(lab)
+    lab = cluster.lab
     cluster.start(prefix=("env", f"LD_PRELOAD={library}"))
     cluster.wait_ready()
     cluster.apply(MANIFEST)

@@ -17,7 +17,8 @@ from hasys.config import API_PORT, LEASE_PORT, RAFT_PORT
 from hasys.lab.cluster import CommandFailed, group_manifest, group_of, hasys_command
 from hasys.lab.instruments import Watch
 from hasys.lab.shell import run, until
-from tests.lab.stage import GROUP, IN_ETCD, MANIFEST, VIP, Act, pause
+from tests.lab.etcds import EtcdCluster
+from tests.lab.stage import GROUP, IN_ETCD, LEASE_OVER, MANIFEST, VIP, Act, pause
 from tests.lab.watched import Cluster, Lab
 from tests.matrix.disks import FlakyDisks, small_disk
 from tests.proofs import proves
@@ -298,15 +299,15 @@ def test_row_17_without_witness_and_standby_the_active_fences_itself_and_serves_
 
 
 @proves("row-39")
-@pytest.mark.skipif(IN_ETCD, reason="no member has a log to lose: etcd keeps it")
 @pytest.mark.long
 def test_row_39_a_wiped_voter_does_not_count_while_another_is_down_and_nothing_acknowledged_is_lost(act: Act) -> None:
     cluster, lab = act.stage.cluster, act.stage.lab
+    data = [cluster.folder / act.standby / "data", lab.record.data / f"etcd-{act.standby}"]
     lab.power_off(act.standby)
     cluster.hasys("pause", GROUP, "--reason", "the last word before")  # acknowledged by the Active and the witness
     lab.power_off("w")
-    act.stage.wait_holder(None, timeout=3)
-    run("rm", "-rf", str(cluster.folder / act.standby / "data"))
+    act.stage.wait_holder(None, timeout=LEASE_OVER + 1)
+    run("rm", "-rf", *map(str, data))
     lab.power_on(act.standby)
     pause(5)
     assert act.stage.watch.holders(VIP) == []
@@ -316,4 +317,6 @@ def test_row_39_a_wiped_voter_does_not_count_while_another_is_down_and_nothing_a
     cluster.wait(lambda s: s["cluster"]["quorum"], 20, "a majority")
     assert group_of(cluster.status(), GROUP)["paused"]
     cluster.hasys("resume", GROUP)
+    if isinstance(cluster, EtcdCluster):
+        cluster.replace_server(act.standby)
     assert cluster.wait_redundant(GROUP) == act.active
