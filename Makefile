@@ -151,7 +151,7 @@ upgrade: $(STAMP)  ## an older version replaced node by node, with clients askin
 
 etcd: $(STAMP)  ## a cluster that keeps its state in etcd: engine, simulation, commands, chaos, faults and moves on real kernels (root, long)
 	@$(BIN)/pytest -q tests/conformance/test_etcd.py tests/sim/test_grants_etcd.py tests/unit/cli/test_etcd.py \
-		tests/lab/test_etcd.py tests/lab/test_etcd_habits.py tests/lab/test_etcd_move.py $(ARGS)
+		tests/lab/test_etcd.py tests/lab/test_etcd_apart.py tests/lab/test_etcd_habits.py tests/lab/test_etcd_move.py $(ARGS)
 	@$(BIN)/python -m tests.chaos.linearize --etcd
 	@$(MAKE) matrix-etcd
 

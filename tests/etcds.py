@@ -26,16 +26,16 @@ from tests.ports import free_ports
 class Server:
     """A cluster of one. What it stored survives :meth:`stop`."""
 
-    def __init__(self, folder: Path, options: Sequence[str] = ()) -> None:
-        self._folder, self._options = folder / "etcd", options
+    def __init__(self, folder: Path, options: Sequence[str] = (), address: str = "127.0.0.1") -> None:
+        self._folder, self._options, self._address = folder / "etcd", options, address
         self._ca = make_ca("etcd")
         self._process: subprocess.Popen[bytes] | None = None
         self.port, self._peer_port = free_ports(2)
-        self.place = f"127.0.0.1:{self.port}"
+        self.place = f"{address}:{self.port}"
 
     def issue(self, name: str) -> Files:
         """Certificate and key of a client."""
-        return issue(self._ca, self._folder / "tls" / name, name, ips=("127.0.0.1",))
+        return issue(self._ca, self._folder / "tls" / name, name, ips=(self._address,))
 
     async def start(self) -> None:
         """Return when it serves."""

@@ -111,7 +111,7 @@ class Lab:
 
     def machine(self, name: str, host: int, boot: Sequence[str] = (), *, pid1: bool = False) -> Machine:
         """A new machine, switched on. ``host`` ends its addresses; ``boot`` starts with it (see :class:`Spec`)."""
-        machine = self._add(Spec(name, host, boot=tuple(boot), pid1=pid1))
+        machine = self._add(Spec(name, host, len(self.switch.networks), boot=tuple(boot), pid1=pid1))
         self.power_on(name)
         return machine
 
@@ -131,15 +131,15 @@ class Lab:
     def client(self) -> Machine:
         return self.machines[CLIENT.name]
 
-    def partition(self, *sides: Iterable[str], networks: Sequence[int] = (0, 1)) -> None:
-        """Cut machines of different sides from each other, silently, in both directions."""
+    def partition(self, *sides: Iterable[str], networks: Sequence[int] = ()) -> None:
+        """Cut machines of different sides from each other, silently, in both directions; default: on every network."""
         groups = [list(side) for side in sides]
         self.switch.cut(
             (port_name(a, n), port_name(b, n))
             for left, right in permutations(groups, 2)
             for a in left
             for b in right
-            for n in networks
+            for n in networks or range(len(self.switch.networks))
         )
 
     def heal(self) -> None:

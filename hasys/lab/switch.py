@@ -47,11 +47,13 @@ class Switch:
 
     def __init__(self, netns: str) -> None:
         self.netns = netns
+        self.networks: Sequence[str] = NETWORKS
+        """More may be added before :meth:`create`."""
 
     def create(self) -> None:
         run("ip", "netns", "add", self.netns)
         lines = []
-        for bridge in NETWORKS:
+        for bridge in self.networks:
             lines += [
                 f"link add {bridge} type bridge stp_state 0 forward_delay 0 mcast_snooping 0",
                 f"link set {bridge} up",
@@ -65,7 +67,7 @@ class Switch:
         self._ip(
             [
                 f"link add {port} type veth peer name eth{network} address {mac} netns {netns}",
-                f"link set {port} master {NETWORKS[network]}",
+                f"link set {port} master {self.networks[network]}",
                 f"link set {port} up",
             ]
         )

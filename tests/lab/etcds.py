@@ -1,4 +1,6 @@
-"""A cluster of hasys that keeps its state in etcd: a server of etcd on each machine, beside the store of hasys."""
+"""A cluster of hasys that keeps its state in etcd: a server of etcd on each machine, beside the store of hasys.
+
+The servers have a third network between them, as docs/reference/etcd.md asks."""
 
 from __future__ import annotations
 
@@ -13,6 +15,8 @@ from tests.certs import Files, issue, make_ca
 from tests.lab.watched import Cluster, Lab
 
 CLIENTS, PEERS = 2379, 2380
+MEMBERS, ETCD = (1, 0), 2
+"""Numbers of networks."""
 
 
 class EtcdLab(Lab):
@@ -20,6 +24,7 @@ class EtcdLab(Lab):
 
     def __init__(self) -> None:
         super().__init__()
+        self.switch.networks = (*self.switch.networks, "etcd")
         self.servers: dict[str, tuple[str, ...]] = {}
         """By machine: the command line."""
 
@@ -34,31 +39,37 @@ class EtcdCluster(Cluster):
 
     lab: EtcdLab
 
-    def __init__(self, lab: EtcdLab) -> None:
-        access = servers_for(lab)
+    def __init__(self, lab: EtcdLab, *, networks: Sequence[int] = MEMBERS, witness: str | None = "w") -> None:
+        """``networks``: on which the members ask etcd. Without a witness its machine has etcd alone."""
+        access = servers_for(lab, networks)
         places = [word for place in access["servers"] for word in ("--etcd", place)]
         tls = ("--etcd-ca", access["ca"], "--etcd-cert", access["certificate"], "--etcd-key", access["key"])
-        super().__init__(lab, profile="wan", options=["--store", "etcd", *places, *tls])
-        self._etcdctl = (
-            "etcdctl", f"--endpoints={','.join(access['servers'])}", "--cacert", access["ca"], "--cert",
-            access["certificate"], "--key", access["key"], "--write-out=json",
-        )  # fmt: skip
+        if witness is None:
+            lab.machine("w", 3)
+        super().__init__(lab, witness=witness, profile="wan", options=["--store", "etcd", *places, *tls])
+        self._tls = ("--cacert", access["ca"], "--cert", access["certificate"], "--key", access["key"])
+
+    def etcdctl(self, *words: str, at: str = "w") -> str:
+        """Asks the server on that machine."""
+        machine = self.machine(at)
+        place = f"https://{machine.address(ETCD)}:{CLIENTS}"
+        return machine.run("etcdctl", "--endpoints", place, *self._tls, *words, timeout=30)
 
     def replace_server(self, name: str) -> None:
         """One that has lost its data joins as another one, as etcd's "Runtime reconfiguration" says."""
         machine, argv = self.machine(name), self.lab.servers[name]
-        listed = json.loads(machine.run(*self._etcdctl, "member", "list"))["members"]
+        listed = json.loads(self.etcdctl("member", "list", "--write-out=json"))["members"]
         (old,) = (member for member in listed if member.get("name") == name)
         for step in (("remove", f"{old['ID']:x}"), ("add", name, f"--peer-urls={','.join(old['peerURLs'])}")):
-            until(partial(self._is_taken, name, step), 20, "etcd to take a change of its members", every=0.5)
+            until(partial(self._is_taken, step), 20, "etcd to take a change of its members", every=0.5)
         machine.run("rm", "-rf", argv[argv.index("--data-dir") + 1])
         self.lab.servers[name] = (*argv, "--initial-cluster-state", "existing")
         machine.spawn(*self.lab.servers[name])
 
-    def _is_taken(self, name: str, step: Sequence[str]) -> bool:
+    def _is_taken(self, step: Sequence[str]) -> bool:
         """etcd refuses until the others have been connected for five seconds."""
         try:
-            self.machine(name).run(*self._etcdctl, "member", *step)
+            self.etcdctl("member", *step)
         except LabError as e:
             if "unhealthy cluster" not in str(e):
                 raise
@@ -66,28 +77,25 @@ class EtcdCluster(Cluster):
         return True
 
 
-def servers_for(lab: EtcdLab) -> dict[str, Any]:
+def servers_for(lab: EtcdLab, networks: Sequence[int] = MEMBERS) -> dict[str, Any]:
     """Each machine will run a server of etcd; returns what node.yaml says of them."""
-    places = {name: [f"10.{net}.0.{host}" for net in (77, 78)] for host, name in enumerate(("n1", "n2", "w"), 1)}
+    places = {name: [f"10.{net}.0.{host}" for net in (77, 78, 79)] for host, name in enumerate(("n1", "n2", "w"), 1)}
     ca, data = make_ca("etcd"), lab.record.data
     for name, own in places.items():
         files = issue(ca, data / "etcd-tls" / name, name, ips=tuple(own))
         lab.servers[name] = _server(name, places, files, data / f"etcd-{name}")
     client = issue(ca, data / "etcd-tls" / "hasys", "hasys")
     return {
-        "servers": [f"{own[net]}:{CLIENTS}" for net in (1, 0) for own in places.values()],
+        "servers": [f"{own[net]}:{CLIENTS}" for net in networks for own in places.values()],
         "ca": str(client.ca), "certificate": str(client.certificate), "key": str(client.key),
     }  # fmt: skip
 
 
 def _server(name: str, places: dict[str, list[str]], files: Files, data: Path) -> tuple[str, ...]:
-    """On both networks, for clients and for each other; with ``--pre-vote``, which is etcd's default from 3.5 on."""
-
-    def urls(port: int, of: str = name) -> list[str]:
-        return [f"https://{address}:{port}" for address in places[of]]
-
-    members = ",".join(f"{other}={url}" for other in places for url in urls(PEERS, other))
-    client, peer = ",".join(urls(CLIENTS)), ",".join(urls(PEERS))
+    """With ``--pre-vote``, which is etcd's default from 3.5 on."""
+    members = ",".join(f"{other}=https://{own[ETCD]}:{PEERS}" for other, own in places.items())
+    client = ",".join(f"https://{address}:{CLIENTS}" for address in places[name])
+    peer = f"https://{places[name][ETCD]}:{PEERS}"
     tls = [
         f"--{who}{what}={file}"
         for who in ("", "peer-")

@@ -164,14 +164,19 @@ def cluster_or_skip(*, in_etcd: bool = IN_ETCD) -> Iterator[Cluster]:
 def raise_stage(*, in_etcd: bool = IN_ETCD) -> Iterator[Stage]:
     """Build everything; take it down when resumed."""
     with cluster_or_skip(in_etcd=in_etcd) as cluster:
-        lab = cluster.lab
-        cluster.start()
-        cluster.wait_ready(2 * READY)
-        cluster.apply(MANIFEST)
-        cluster.wait_running(GROUP)
-        ended = [name for name in cluster.members if " ended " in cluster.machine(name).log.read_text()]
-        assert ended == [], "every process is started once"
-        yield Stage(cluster, lab.watch([VIP, VIP6], cluster.nodes), lab.probe(VIP), lab.http_probe(VIP, PORT))
+        yield stage_of(cluster)
+
+
+def stage_of(cluster: Cluster) -> Stage:
+    """Start it, with the group and the instruments."""
+    cluster.start()
+    cluster.wait_ready(2 * READY)
+    cluster.apply(MANIFEST)
+    cluster.wait_running(GROUP)
+    ended = [name for name in cluster.members if " ended " in cluster.machine(name).log.read_text()]
+    assert ended == [], "every process is started once"
+    lab = cluster.lab
+    return Stage(cluster, lab.watch([VIP, VIP6], cluster.nodes), lab.probe(VIP), lab.http_probe(VIP, PORT))
 
 
 def pause(seconds: float) -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from hasys.lab.cluster import group_manifest, group_of
 from hasys.lab.shell import LabError, until
-from tests.lab.etcds import CLIENTS, PEERS
+from tests.lab.etcds import PEERS
 from tests.lab.stage import GROUP, Act, Stage, pause, raise_stage
 from tests.lab.test_etcd import LEASE_OVER, WORST
 from tests.proofs import proves
@@ -26,10 +26,7 @@ def stage() -> Iterator[Stage]:
 
 
 def etcdctl(act: Act, *words: str, at: str = "w") -> str:
-    machine, flags = act.stage.machine(at), act.stage.lab.servers[at]  # type: ignore[attr-defined]
-    said = dict(flag.split("=", 1) for flag in flags if flag.startswith("--") and "=" in flag)
-    tls = ("--cacert", said["--trusted-ca-file"], "--cert", said["--cert-file"], "--key", said["--key-file"])
-    return machine.run("etcdctl", "--endpoints", f"https://{machine.address()}:{CLIENTS}", *tls, *words, timeout=30)
+    return act.stage.cluster.etcdctl(*words, at=at)
 
 
 def is_healthy(act: Act, name: str) -> bool:

@@ -13,13 +13,14 @@ import pytest
 from hasys.config import LEASE_PORT
 from hasys.lab.cluster import group_of
 from hasys.lab.machine import Machine
-from tests.lab.stage import GROUP, MANIFEST, VIP, VIP6, Act, Stage, pause
+from tests.lab.stage import GROUP, IN_ETCD, MANIFEST, VIP, VIP6, Act, Stage, pause
 from tests.proofs import proves
 
 pytestmark = pytest.mark.lab
 
-SOON = 1.2
-"""Seconds: below the TTL and all timeouts (a link that goes down is told at once; usual are 0.1 to 0.3 s)."""
+SOON = 4.0 if IN_ETCD else 1.2
+"""Seconds: below the TTL and all timeouts (a link that goes down is told at once; usual are 0.1 to 0.3 s). With etcd
+the TTL is 5 s, and each of its addresses on the lost network can hold a write up for 1.4 s."""
 BY_SILENCE = 4.0
 """Seconds: five questions without an answer, a second for the others to notice the same, an orderly stop."""
 GATEWAY = "10.77.0.254"

@@ -17,8 +17,8 @@ from hasys.config import API_PORT, LEASE_PORT, RAFT_PORT
 from hasys.lab.cluster import CommandFailed, group_manifest, group_of, hasys_command
 from hasys.lab.instruments import Watch
 from hasys.lab.shell import run, until
-from tests.lab.etcds import EtcdCluster
-from tests.lab.stage import GROUP, IN_ETCD, LEASE_OVER, MANIFEST, VIP, Act, pause
+from tests.lab.etcds import EtcdCluster, EtcdLab
+from tests.lab.stage import GROUP, IN_ETCD, LEASE_OVER, MANIFEST, VIP, WORST, Act, pause
 from tests.lab.watched import Cluster, Lab
 from tests.matrix.disks import FlakyDisks, small_disk
 from tests.proofs import proves
@@ -296,6 +296,19 @@ def test_row_17_without_witness_and_standby_the_active_fences_itself_and_serves_
     act.stage.lab.power_on("w")
     act.stage.wait_holder(act.active)
     act.told("RestartOnNode", f"starts again on {act.active}", f"the guard of {act.active} fenced it")
+
+
+@proves("row-36")
+@pytest.mark.long
+def test_row_36_a_voter_that_restarts_as_the_leading_active_is_cut_off_gives_nothing_away_early(act: Act) -> None:
+    act.stage.make_leader(act.active)
+    witness = act.stage.machine("w")
+    act.stage.machine(act.active).drop()
+    witness.kill("store")
+    if isinstance(act.stage.lab, EtcdLab):
+        witness.kill("etcd")
+        witness.spawn(*act.stage.lab.servers["w"])
+    act.stage.wait_holder(act.standby, 3 * WORST)
 
 
 @proves("row-39")

@@ -7,6 +7,7 @@ observer run on the host. Guests, witness and observer share one bridge in a net
 
 from __future__ import annotations
 
+import asyncio
 import ctypes
 import importlib.util
 import ipaddress
@@ -29,6 +30,8 @@ from typing import Any
 from hasys.lab.cluster import hasys_command
 from hasys.lab.frames import ARP_TAGS, Asker
 from hasys.lab.shell import run, until
+from tests.etcds import Server
+from tests.lab.stage import IN_ETCD
 from tests.vm import gating, uml
 from tests.vm.steps import SOCKET
 
@@ -246,6 +249,7 @@ class Stage:
         self.light = self.LIGHT and accelerator() != "kvm"
         self._network()
         self.client = folder / "cluster" / "client" / "client.yaml"
+        self._etcd = Server(folder, address=HOST) if IN_ETCD else None
         self._members(folder / "cluster")
         self.guests = {name: self._guest(name, number) for number, name in enumerate(NODES, 1)}
         self.boots = dict.fromkeys(NODES, 0)
@@ -262,7 +266,8 @@ class Stage:
         """What an administrator gives each machine."""
         run(
             *hasys_command(), "init", "--cluster", "vm", "--profile", "wan", "--out", str(folder),
-            "--node", f"n1={NET}.1", "--node", f"n2={NET}.2", "--witness", f"w={HOST}", timeout=READY,
+            "--node", f"n1={NET}.1", "--node", f"n2={NET}.2", "--witness", f"w={HOST}", *self._store(),
+            timeout=READY,
         )  # fmt: skip
         watchdog = "" if self.light else f"watchdog: {{mode: required, timeout: {WATCHDOG}s}}\n"
         for name in NODES:
@@ -270,6 +275,15 @@ class Stage:
                 file.write(f"{watchdog}{REBOOT}")
         with (folder / "w" / "node.yaml").open("a") as file:
             file.write(f"runDir: {folder.parent}/w\n")
+
+    def _store(self) -> list[str]:
+        """Words for ``hasys init``. A server of etcd runs beside the witness."""
+        if self._etcd is None:
+            return []
+        asyncio.run(self._etcd.start())
+        files = self._etcd.issue("hasys")
+        tls = [f"--etcd-ca={files.ca}", f"--etcd-cert={files.certificate}", f"--etcd-key={files.key}"]
+        return ["--store=etcd", f"--etcd={self._etcd.place}", *tls]
 
     def _network(self) -> None:
         """A network namespace of this thread, and of what it starts."""
@@ -352,6 +366,8 @@ class Stage:
             guest.stop()
         if self.witness is not None and self.witness.poll() is None:
             self.stop_witness()
+        if self._etcd is not None:
+            asyncio.run(self._etcd.stop())
         leave_netns(self._before)
 
     # ------------------------------------------------------------ in a guest

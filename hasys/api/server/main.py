@@ -42,6 +42,7 @@ from hasys.store.raft.disk import Folder
 from hasys.store.raft.endings import DiskFailed, GivesWay, TakesOver
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.status import StatusSource
+from hasys.store.stranded import is_stranded
 from hasys.store.watch import WatchHub
 
 log = logging.getLogger("hasys.store")
@@ -174,7 +175,9 @@ class Store:
 def _engine(config: NodeConfig, timing: Timing, machine: Machine) -> RaftEngine | EtcdEngine:
     """The one that node.yaml names."""
     if config.etcd is not None:
-        return EtcdEngine(config, timing, machine)
+        engine = EtcdEngine(config, timing, machine)
+        engine.stranded = lambda leader, unheard: is_stranded(machine, leader, config.name, unheard)
+        return engine
     return RaftEngine(config, timing, machine, data_dir=config.data_dir, begins=histories.carry_out)
 
 

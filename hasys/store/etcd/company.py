@@ -57,6 +57,7 @@ class Company:
         """The newest round of each that was heard here: milliseconds of its clock."""
         self._echoed: dict[str, int] = {}
         """Our newest round that each has heard."""
+        self._begun = _milliseconds()
 
     async def run(self, timing: Callable[[], Timing]) -> None:
         """Serve until cancelled. Raises :class:`CannotListen`, ``ConfigRefused``."""
@@ -116,6 +117,15 @@ class Company:
         """Who has heard what we said in the last so many seconds, and is heard."""
         since = _milliseconds() - 1000 * within
         return frozenset(name for name, echoed in self._echoed.items() if echoed >= since)
+
+    def apart_from(self, leader: str, within: float) -> frozenset[str]:
+        """This member and those that answer it, if none of them is in touch with that leader; else nobody."""
+        near = self.answering(within)
+        if self._begun > _milliseconds() - 1000 * within:
+            return frozenset()  # its connections are only being made
+        if leader in near or any(leader in self.sights[name][1].reached for name in near):
+            return frozenset()
+        return near | {self._config.name}
 
 
 def _milliseconds() -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
 
 from hasys.config import Member, NodeConfig
@@ -69,6 +69,9 @@ class EtcdEngine:
         self.roster = Roster(config.name, config.stores)
         self._on_members: Listeners[[]] = Listeners()
         self._leadership.gone = lambda name: name not in self.living()
+        self._leadership.cut_off = self._is_cut_off
+        self.stranded: Callable[[str, Set[str]], bool] = lambda leader, unheard: False
+        """Is that leader worse off than this member, and without those who are not heard here?"""
 
     # ------------------------------------------------------------ the port
     async def run(self) -> None:
@@ -282,6 +285,14 @@ class EtcdEngine:
             with suppress(TimeoutError):
                 async with asyncio.timeout(wait):
                     await self._woken.wait()
+
+    def _is_cut_off(self, leader: str) -> bool:
+        """From most of the members; or from this one, while it has nobody else and has lost a network."""
+        ours = self._company.apart_from(leader, self._leadership.timing.election_min)
+        everybody = {member.name for member in self.roster.current.members}
+        if not ours or self._leadership.yields():
+            return False
+        return 2 * len(ours) > len(everybody) or self.stranded(leader, everybody - ours - {leader})
 
     async def _carry_out(self, ask: Ask) -> None:
         """Send one transaction of the leadership, and tell it what became of it."""

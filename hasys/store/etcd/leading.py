@@ -89,6 +89,8 @@ class Leadership:
         """Shall others lead rather than this member?"""
         self.gone: Callable[[str], bool] = lambda name: False
         """Is that member not heard here, whatever etcd does? Then it needs no turn before others."""
+        self.cut_off: Callable[[str], bool] = lambda name: False
+        """Does that member reach etcd, and not those whom it should lead? Then its writes keep nobody waiting."""
         self._token, self._floor = token, floor
         self.revision = -1
         """Of the key, as seen last; 0: nobody ever led; -1: not seen yet."""
@@ -199,6 +201,9 @@ class Leadership:
     def _seek(self, now: float) -> list[Ask]:
         """Silence counts only while etcd answers: after an outage of etcd a living leader must have had its turn."""
         until, beat = self._patient_until(), self.timing.heartbeat
+        if self.leader.name not in ("", self.name) and now >= self._not_before and self.cut_off(self.leader.name):
+            self._next = now + beat / 2
+            return [self.claim(now)]
         if now < until - 3 * beat:
             return []
         self._next = min(now + beat / 2, until) if until > now else now + beat / 2

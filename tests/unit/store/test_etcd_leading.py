@@ -53,6 +53,17 @@ def test_a_member_that_is_there_leads_on_after_an_outage_of_etcd() -> None:
         now += 0.05
 
 
+@pytest.mark.parametrize("cut_off", [True, False])
+def test_a_leader_that_writes_is_replaced_only_when_it_is_cut_off_and_counts_until_its_last_write(
+    cut_off: bool,
+) -> None:
+    one = follower(gone=True)
+    one.cut_off = lambda name: cut_off and name == "n1"
+    one.saw(9.0, 30, Leader(1, "n1", "x"))
+    claims = [(ask.revision, ask.silent_since) for ask in one.due(9.1) if ask.kind is Kind.CLAIM]
+    assert claims == [(30, 9.0)] * cut_off
+
+
 def test_a_claim_whose_answer_was_lost_still_leads() -> None:
     one = follower(gone=True)
     first, second = [ask for _, ask in asked(one, 0.0, 2.0) if ask.kind is Kind.CLAIM][:2]

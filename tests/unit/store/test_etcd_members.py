@@ -8,7 +8,10 @@ import pytest
 
 from hasys.config import Member
 from hasys.store.etcd.company import Company, needed, troubles
+from hasys.store.machine import Machine
+from hasys.store.stranded import is_stranded
 from hasys.v1 import raft_pb2 as pb
+from hasys.v1 import store_pb2
 from tests.conformance.stages import configs
 
 MEMBERS = [Member(name, "Voter", (f"10.0.0.{i}", f"10.1.0.{i}")) for i, name in enumerate(("n1", "n2", "w"), 1)]
@@ -50,3 +53,38 @@ async def test_who_speaks_and_does_not_hear_does_not_answer(tmp_path: Path) -> N
     one.heard("n2", other.word("n1", pb.Sight()))
     assert one.answering(60) == {"n2"}
     assert one.answering(-1) == frozenset()
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize(("reached", "apart"), [(["n1"], {"n1", "n2"}), (["n1", "w"], set())])
+async def test_members_are_apart_from_a_leader_only_if_none_of_them_reaches_it(
+    tmp_path: Path, reached: list[str], apart: set[str]
+) -> None:
+    one, other = (Company(config, bytes, lambda: None) for config in list(configs(tmp_path).values())[:2])
+    other.heard("n1", one.word("n2", pb.Sight()))
+    one.heard("n2", other.word("n1", pb.Sight(reached=reached)))
+    assert one.apart_from("w", 60) == set(), "it has only just begun"
+    one._begun -= 61_000
+    assert one.apart_from("w", 60) == apart
+    assert one.apart_from("n2", 60) == set()
+
+
+@pytest.mark.parametrize(
+    ("leader", "ours", "third", "stranded"),
+    [
+        (["eth0", "eth1"], ["eth1"], "Lost", True),
+        (["eth1"], ["eth1"], "Lost", False),
+        (["eth1"], ["eth0", "eth1"], "Lost", False),
+        (["eth0", "eth1"], [], "Ready", False),
+    ],
+)
+def test_a_leader_is_stranded_when_it_has_lost_more_interfaces_and_has_nobody_on_its_side(
+    leader: list[str], ours: list[str], third: str, stranded: bool
+) -> None:
+    machine, command = Machine(), store_pb2.Command()
+    for name, lost, state in (("n1", leader, "Ready"), ("n2", ours, "Ready"), ("w", [], third)):
+        node = command.mutations.add().put_spec.node
+        node.metadata.name, node.status.state = name, state
+        node.status.networks.update(dict.fromkeys(lost, "no carrier"))
+    machine.apply(1, command.SerializeToString())
+    assert is_stranded(machine, "n1", "n2", ["w"]) == stranded
