@@ -54,7 +54,7 @@ def test_a_member_that_is_there_leads_on_after_an_outage_of_etcd() -> None:
 
 
 @pytest.mark.parametrize("cut_off", [True, False])
-def test_a_leader_that_writes_is_replaced_only_when_it_is_cut_off_and_counts_until_its_last_write(
+def test_a_leader_that_writes_is_replaced_only_if_cut_off_and_counts_until_its_last_write(
     cut_off: bool,
 ) -> None:
     one = follower(gone=True)
