@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from enum import IntEnum
+from typing import NoReturn
 
 import click
 
@@ -16,7 +17,7 @@ from hasys.cli.context import context_option
 from hasys.cli.drillview import OVERDUE
 from hasys.cli.names import group_option
 from hasys.cli.session import Seconds, talk
-from hasys.model.errors import HasysError, NotFound
+from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.records import Phase
 from hasys.model.timing import show
 from hasys.v1 import api_pb2 as api
@@ -71,6 +72,8 @@ def judge(status: api.StatusResponse, now: datetime) -> Iterator[tuple[Level, st
     for node in status.nodes:
         if node.state not in ("Ready", "Drained"):
             yield Level.WARNING, f"{node.name} is {node.state}{f': {node.message}' if node.message else ''}"
+        elif node.state == "Ready" and node.message and not node.message.startswith("its certificate"):
+            yield Level.WARNING, f"{node.name}: {node.message}"
         ends = node.certificate_ends.ToDatetime(UTC) if node.HasField("certificate_ends") else None
         if ends is not None and ends - now < ENDS_SOON:
             yield Level.WARNING, f"the certificate of {node.name} ends on {ends:%Y-%m-%d}"
@@ -95,7 +98,17 @@ def line(status: api.StatusResponse, now: datetime) -> tuple[Level, str]:
     return level, f"HASYS {level.name} - {' '.join(what.replace('|', '/').split())} | {figures}"
 
 
-@click.command()
+class Plugin(click.Command):
+    """The status of wrong usage, 2, would wake somebody up."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.UsageError as e:
+            _end(*_trouble(Level.UNKNOWN, e.format_message()))
+
+
+@click.command(cls=Plugin)
 @group_option("This group alone.")
 @click.option("--timeout", type=Seconds(), default="10s", show_default=True, help="For the cluster's answer.")
 @context_option
@@ -106,7 +119,17 @@ def check(group: str, timeout: float) -> None:
         if group and not any(one.name == group for one in status.groups):
             raise NotFound(f"there is no group {group!r}")
         level, text = line(status, datetime.now(UTC))
-    except HasysError as e:
-        level, text = Level.UNKNOWN, f"HASYS UNKNOWN - {' '.join(str(e).split())}"
+    except Refused as e:
+        level, text = _trouble(Level.UNKNOWN, str(e))
+    except HasysError as e:  # the guidelines keep UNKNOWN for the plugin's own faults: all servers may be dead
+        level, text = _trouble(Level.CRITICAL, str(e))
+    _end(level, text)
+
+
+def _trouble(level: Level, why: str) -> tuple[Level, str]:
+    return level, f"HASYS {level.name} - {' '.join(why.replace('|', '/').split())}"
+
+
+def _end(level: Level, text: str) -> NoReturn:
     click.echo(text)
     sys.exit(level)

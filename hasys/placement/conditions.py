@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from hasys.model.networks import ONLY_SMALL
 from hasys.model.records import NodeState
+from hasys.model.timing import over
 from hasys.model.view import Node, View
 
 
@@ -51,6 +52,11 @@ def boot_grace(view: View) -> float:
 def first_look(view: View) -> float:
     """When a new leader has heard everybody who can be heard."""
     return view.leader_since + (boot_grace(view) if view.cold else listening(view))
+
+
+def earlier_grants_over(view: View) -> float:
+    """From when on a new leader can let another node have a group."""
+    return view.silent_since + over(view.timing.ttl)
 
 
 def contact_since(node: Node, view: View) -> float:

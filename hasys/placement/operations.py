@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from hasys.model.records import NodeState, Phase
 from hasys.model.view import Group, Operation, OperationType
 from hasys.placement import choice, directories, drains, fencing, needs, networks, planned, restarts
-from hasys.placement.conditions import NOT_HEARD, first_look
+from hasys.placement.conditions import NOT_HEARD, earlier_grants_over, first_look
 from hasys.placement.draft import Draft
 from hasys.placement.durations import START_ALLOWANCE
 from hasys.placement.policy import Policy, policy_of
@@ -52,6 +52,8 @@ def begin(draft: Draft, op: Operation) -> None:
     if missing:
         draft.finish(op, False, missing)
         return
+    if _stops_what_serves(draft, op) and not draft.look_at(earlier_grants_over(draft.view)):
+        return  # the next node could not begin yet: it serves on meanwhile
     early = _hears_more_soon(draft)
     refusal = "too early" if early and op.type is OperationType.DRAIN else _BEGIN[op.type](draft, op)
     if refusal and early:
@@ -60,6 +62,14 @@ def begin(draft: Draft, op: Operation) -> None:
         draft.finish(op, False, refusal)
     elif op.type in _IN_HAND and draft.groups[op.group].record.failovers:
         draft.group(op.group, replace(draft.groups[op.group].record, failovers=()))
+
+
+def _stops_what_serves(draft: Draft, op: Operation) -> bool:
+    """In order to start it on another node."""
+    if op.type is OperationType.SWITCHOVER:
+        return draft.groups[op.group].phase is Phase.RUNNING
+    there = drains.on_node(draft, op.node) if op.type is OperationType.DRAIN else ()
+    return any(group.phase is Phase.RUNNING and group.assignment.node == op.node for group in there)
 
 
 def _hears_more_soon(draft: Draft) -> bool:

@@ -44,7 +44,8 @@ def known_at(view: View) -> float:
 def asked(operation: Operation, view: View) -> tuple[OperationRecord, Mapping[str, Fate]]:
     """How far the operation would be after the leader's next look, and the groups that it would change; also its own,
     and what could not leave the node that it empties."""
-    draft = look(replace(view, operations=(*view.operations, operation)))
+    long_ago = min(view.silent_since, view.now - 2 * view.timing.ttl)  # a new leader would only begin it later
+    draft = look(replace(view, operations=(*view.operations, operation), silent_since=long_ago))
     steps = (step for change in draft.decision().changes for step in change.steps if isinstance(step, Write))
     records = {step.name: step.record for step in steps if isinstance(step.record, OperationRecord)}
     left = operation.node if operation.node in draft.nodes and draft.nodes[operation.node].leaving else ""

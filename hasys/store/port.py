@@ -74,6 +74,8 @@ class EngineStatus:
     """So many histories later this log would be beyond every one that was met at another site; 0: it is."""
     silent: float = 0.0
     """Seconds without a leader; 0: there is one."""
+    full: bool = False
+    """The log takes no entries until an operator makes room."""
     needed: frozenset[str] | None = None
     """Where others keep the log, as an etcd does: the members whose loss would end their majority. None: the voters
     keep it."""

@@ -102,7 +102,7 @@ class StatusSource:
             if obj.group.metadata.owner and not group:
                 continue  # its farm tells of it
             left, seats = self._left(name), farmview.beside(name, view)
-            beside = Beside(left, planned.get(name, ()), seats, _overdue(obj.group))
+            beside = Beside(left, planned.get(name, ()), seats, _overdue(obj.group), engine.full)
             answer.groups.append(self._steady.view(obj.group, view, beside, around))
             yield
 
@@ -266,7 +266,7 @@ class StatusSource:
             farmview.add(answer, info, view, parts)
             if not answer.reason and (first := waiting_for(self._machine, view, group)):
                 answer.reason = f"a change waits until {node_of(first)} serves with it"
-        answer.alone = why_alone(info, view)
+        answer.alone = "etcd is full: no failover could be stored" if beside.full else why_alone(info, view)
         answer.redundant = not answer.alone
         bound = self._bound(info, view, left)
         if not view.by_tokens and bound < math.inf:  # else a lost node waits for its operator: nobody knows how long

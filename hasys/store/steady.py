@@ -34,6 +34,8 @@ class Beside(NamedTuple):
     """Of a farm."""
     overdue: bool = False
     """There should have been a drill."""
+    full: bool = False
+    """Nothing can be stored."""
 
 
 class _Said(NamedTuple):

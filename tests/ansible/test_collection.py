@@ -106,6 +106,17 @@ def test_the_same_again_changes_nothing(person: Person) -> None:
 
 
 @pytest.mark.usefixtures("site")
+def test_a_first_host_that_was_installed_anew_begins_no_second_cluster(
+    person: Person, machines: dict[str, Machine]
+) -> None:
+    person.hosts["n3"] = host(machines["n3"])
+    played = person.play("site.yaml", "-e", "hasys_first=n3", "--limit", "n3", check=False)
+    del person.hosts["n3"]
+    assert (played.status, "n1 is a member of shop, and the first host, n3, is not" in played.said) == (2, True)
+    assert machines["n3"].run("ls", "-A", "/etc/hasys") == ""
+
+
+@pytest.mark.usefixtures("site")
 def test_a_host_that_is_new_joins_alone_and_what_an_earlier_run_left_stopped_starts(
     person: Person, machines: dict[str, Machine]
 ) -> None:

@@ -15,6 +15,7 @@ from tests.certs import Files, issue, make_ca
 from tests.lab.watched import Cluster, Lab
 
 CLIENTS, PEERS = 2379, 2380
+QUOTA = 32 * 1024 * 1024
 MEMBERS, ETCD = (1, 0), 2
 """Numbers of networks."""
 
@@ -49,11 +50,11 @@ class EtcdCluster(Cluster):
         super().__init__(lab, witness=witness, profile="wan", options=["--store", "etcd", *places, *tls])
         self._tls = ("--cacert", access["ca"], "--cert", access["certificate"], "--key", access["key"])
 
-    def etcdctl(self, *words: str, at: str = "w") -> str:
+    def etcdctl(self, *words: str, at: str = "w", feed: str | None = None) -> str:
         """Asks the server on that machine."""
         machine = self.machine(at)
         place = f"https://{machine.address(ETCD)}:{CLIENTS}"
-        return machine.run("etcdctl", "--endpoints", place, *self._tls, *words, timeout=30)
+        return machine.run("etcdctl", "--endpoints", place, *self._tls, *words, feed=feed, timeout=30)
 
     def replace_server(self, name: str) -> None:
         """One that has lost its data joins as another one, as etcd's "Runtime reconfiguration" says."""
@@ -105,5 +106,5 @@ def _server(name: str, places: dict[str, list[str]], files: Files, data: Path) -
         "etcd", "--name", name, "--data-dir", str(data), "--listen-client-urls", client, "--advertise-client-urls",
         client, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", members,
         "--client-cert-auth", "--peer-client-cert-auth", "--auto-compaction-retention", "1h", "--pre-vote", "--logger",
-        "zap", "--log-outputs", f"{data}.log", *tls,
+        "zap", f"--quota-backend-bytes={QUOTA}", "--log-outputs", f"{data}.log", *tls,
     )  # fmt: skip

@@ -54,6 +54,14 @@ def test_a_standby_that_leads_and_is_cut_off_loses_the_lead_before_the_lease_of_
     assert act.stage.cluster.status()["cluster"]["term"] == taken["cluster"]["term"] > term, "the lead stays there"
 
 
+def test_an_active_that_leads_and_is_cut_from_etcd_too_loses_the_group(act: Act) -> None:
+    act.stage.cluster.make_leader(act.active, GROUP, freeze=True)
+    struck = time.monotonic()
+    act.stage.machine(act.active).drop()
+    act.stage.wait_holder(act.standby, 3 * WORST)
+    act.stage.assert_felt_at_most(struck, WORST)
+
+
 def test_a_member_that_is_cut_off_does_not_take_the_lead(act: Act) -> None:
     act.stage.cluster.make_leader(act.active, GROUP, freeze=True)
     struck, term = time.monotonic(), act.stage.cluster.status()["cluster"]["term"]

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import signal
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 
 import pytest
 
-from hasys.lab.cluster import group_manifest, group_of
+from hasys.lab.cluster import CommandFailed, group_manifest, group_of
 from hasys.lab.shell import LabError, until
 from tests.lab.etcds import PEERS
 from tests.lab.stage import GROUP, Act, Stage, pause, raise_stage
@@ -92,6 +94,32 @@ def test_a_zone_that_returns_with_its_old_active_and_its_etcd_takes_nothing_back
     assert act.stage.cluster.wait_redundant(GROUP, 60) == act.standby
     pause(LEASE_OVER)
     act.stage.assert_stayed(act.standby, back)
+
+
+def test_a_neighbour_fills_etcd_and_everybody_is_told_while_the_group_serves_on(act: Act) -> None:
+    cluster, struck = act.stage.cluster, time.monotonic()
+
+    def is_full() -> bool:
+        with suppress(LabError):
+            cluster.etcdctl("put", "/neighbour", feed="x" * 1_000_000)
+        return "NOSPACE" in etcdctl(act, "alarm", "list")
+
+    until(is_full, 90, "etcd to reach its quota")
+    seen = cluster.wait(lambda status: not group_of(status, GROUP)["redundant"], 10, "status to say so")
+    assert "etcd is full" in group_of(seen, GROUP)["alone"]
+    checked = cluster.on_node(act.active, "check")
+    assert (checked.returncode, "etcd is full" in checked.stdout) == (1, True), checked.stdout
+    with pytest.raises(CommandFailed, match="is full"):
+        cluster.hasys("pause", GROUP)
+    pause(2 * LEASE_OVER)
+    revision = json.loads(etcdctl(act, "del", "/neighbour", "--write-out=json"))["header"]["revision"]
+    etcdctl(act, "compact", "--physical", str(revision))
+    for name in MEMBERS:
+        etcdctl(act, "defrag", at=name)
+    etcdctl(act, "alarm", "disarm")
+    assert cluster.wait_redundant(GROUP) == act.active
+    assert_writes(act, "after-full")
+    act.assert_unmoved(struck)
 
 
 def test_the_key_of_the_leader_is_deleted_by_hand_and_nobody_feels_it(act: Act) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from hasys.lab.cluster import address_manifest, group_manifest
-from tests.lab.stage import lab_or_skip
+from tests.lab.stage import lab_or_skip, pause
 from tests.lab.watched import Cluster
 
 pytestmark = [
@@ -25,6 +25,8 @@ pytestmark = [
 ROOT = Path(__file__).parents[2]
 PACKAGES = Path(os.environ.get("HASYS_SDK", ROOT / "dist"))
 FIRST = "9096a1b"
+SILENCE = 8.0
+"""Seconds: longer than any client waits for one answer."""
 
 
 @pytest.fixture(scope="module")
@@ -94,12 +96,14 @@ PROGRAMS = [
 @pytest.mark.parametrize(
     ("make", "program"), PROGRAMS, ids=[f"{make.__name__}-{program.parent.name}" for make, program in PROGRAMS]
 )
-def test_a_program_moves_a_group_and_goes_on_when_a_node_loses_power(
+def test_a_program_moves_a_group_and_outlasts_a_frozen_server_a_lost_node_and_a_silence_of_all(
     cluster: Cluster, make: Callable[[Path, Path], list[str]], program: Path, tmp_path: Path
 ) -> None:
     command = make(tmp_path, program)
     active = cluster.wait_redundant("web")
     other = next(node for node in cluster.nodes if node != active)
+    first = cluster.machine(cluster.members[0])
+    frozen = first.freeze("store")  # it takes connections, and answers nothing
     running = cluster.lab.client.spawn(
         "env", f"HASYS_CONTEXT={cluster.client_settings}", *command, "web", other, output=subprocess.PIPE
     )
@@ -107,11 +111,25 @@ def test_a_program_moves_a_group_and_goes_on_when_a_node_loses_power(
     try:
         with running.stdout as output:
             wait_for(f"web runs on {other}", output)
+            first.thaw(frozen)
+            cluster.wait_settled("web")
             cluster.lab.power_off(other)
             wait_for(f"web runs on {active}", output)
+            cluster.settle("web")
+
+            cluster.lab.client.drop()  # as a tunnel that ends without a word
+            for name in cluster.members:
+                cluster.machine(name).kill("store")
+            pause(SILENCE)
+            now = cluster.settle("web")
+            if now != active:
+                wait_for(f"web runs on {now}", output)
+            last = next(node for node in cluster.nodes if node != now)
+            cluster.hasys("switchover", "web", "--to", last)
+            wait_for(f"web runs on {last}", output)
     finally:
         running.kill()
-    cluster.lab.power_on(other)
+        cluster.settle("web")
 
 
 def wait_for(line: str, output: Iterator[bytes]) -> None:

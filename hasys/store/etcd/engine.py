@@ -152,6 +152,7 @@ class EtcdEngine:
             silent=0.0 if led else max(0.0, now - max(leadership.seen, leadership.t_q, self._begun)),
             needed=needed(self._etcd.places, self._etcd.troubles, self.roster.current.members),
             member=self.roster.includes_me,
+            full=leadership.full,
         )
 
     def elsewhere(self) -> tuple[str, ...]:

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from hasys.model.errors import Unreached
+from hasys.model.errors import Unavailable
 from hasys.v1 import api_pb2 as api
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake import FakeCluster
@@ -43,6 +43,7 @@ def test_all_is_well(hasys: Run, view: api.StatusResponse) -> None:
         (lambda v: setattr(v.groups[0], "paused", True), 1, "automatic failover is off"),
         (lambda v: setattr(v.cluster, "quorum", False), 2, "no majority"),
         (lambda v: setattr(v.nodes[1], "state", "Lost"), 1, "n2 is Lost"),
+        (lambda v: setattr(v.nodes[1], "message", "not reached at 10.0.1.2"), 1, "n2: not reached at 10.0.1.2"),
         (lambda v: v.nodes[0].certificate_ends.FromSeconds(0), 1, "the certificate of n1 ends on 1970-01-01"),
         (lambda v: _far(v, age=22 * 86400), 1, "the copy of web on dr1 is 528h old: its node is lost"),
         (lambda v: _far(v, age=300), 0, "OK"),
@@ -72,8 +73,16 @@ def test_the_worst_comes_first_and_a_group_that_somebody_stopped_is_well(hasys: 
     assert hasys("check").stdout.startswith("HASYS CRITICAL - web is Blocked; n2 is Lost |")
 
 
-def test_without_an_answer_nothing_is_known(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.fails = Unreached("no server answers")
+def test_a_cluster_that_does_not_answer_is_critical(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.fails = Unavailable("no leader")
     result = hasys("check")
+    assert (result.exit_code, result.stdout[:17]) == (2, "HASYS CRITICAL - ")
+    assert GUIDELINE.fullmatch(result.stdout)
+
+
+@pytest.mark.usefixtures("view")
+@pytest.mark.parametrize("words", [("--group", "nothing"), ("--timeout", "soon"), ("-w", "5")])
+def test_a_mistake_in_the_call_is_unknown(hasys: Run, words: tuple[str, ...]) -> None:
+    result = hasys("check", *words)
     assert (result.exit_code, result.stdout[:16]) == (3, "HASYS UNKNOWN - ")
     assert GUIDELINE.fullmatch(result.stdout)

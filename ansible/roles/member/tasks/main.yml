@@ -9,6 +9,32 @@
     - hasys_here.version | length == 0
     - hasys_package | length > 0
 
+- name: Look what the first host has
+  hasys.cluster.member_info:
+  delegate_to: "{{ hasys_first }}"
+  run_once: true
+  register: hasys_begun
+
+# A first host that was installed anew would begin a second cluster, with the addresses of the first.
+- name: Look whether the cluster is on another host
+  hasys.cluster.member_info:
+  delegate_to: "{{ item }}"
+  loop: "{{ groups[hasys_group] | reject('equalto', hasys_first) }}"
+  run_once: true
+  register: hasys_others
+  when: hasys_begun.members | selectattr('cluster', 'equalto', hasys_cluster) | length == 0
+
+- name: Begin no second cluster of that name
+  ansible.builtin.fail:
+    msg: >-
+      {{ item.item }} is a member of {{ hasys_cluster }}, and the first host, {{ hasys_first }}, is not:
+      set hasys_first to the member that has the authority's key, or put its backup there
+  loop: "{{ hasys_others.results | selectattr('members', 'defined') }}"
+  loop_control:
+    label: "{{ item.item }}"
+  run_once: true
+  when: item.members | selectattr('cluster', 'equalto', hasys_cluster) | length > 0
+
 - name: The cluster has these members
   hasys.cluster.cluster:
     name: "{{ hasys_cluster }}"
