@@ -13,6 +13,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import gc
 import json
 import multiprocessing
 import os
@@ -32,6 +33,7 @@ from hasys.api.client import Client, from_node_config, load_context
 from hasys.api.schema.convert import duration
 from hasys.api.schema.convert import now as wall_clock
 from hasys.api.schema.kinds import Ref
+from hasys.api.server.main import NICE
 from hasys.cli.folders import write_member
 from hasys.cli.pki import Authority
 from hasys.cli.seed import Seed
@@ -104,8 +106,15 @@ class Agent:
                 await cluster.report(Report(self._started(), figures=figures))
 
 
+def _as_urgent_as_a_store() -> None:
+    """Processors are shared among sessions, and these stand for a thousand machines."""
+    os.setsid()
+    with contextlib.suppress(OSError):
+        Path("/proc/self/autogroup").write_text(str(NICE))
+
+
 async def _agents(configs: Sequence[NodeConfig], pipe: Connection) -> None:
-    os.setsid()  # processors are shared among sessions: these machines get as much as all stores together
+    _as_urgent_as_a_store()
     agents = {config.name: Agent(config) for config in configs}
     running: dict[str, asyncio.Task[None]] = {}
 
@@ -120,7 +129,7 @@ async def _agents(configs: Sequence[NodeConfig], pipe: Connection) -> None:
 
 
 async def _guards(configs: Sequence[NodeConfig], pipe: Connection) -> None:
-    os.setsid()
+    _as_urgent_as_a_store()
     guards = {config.name: Guard(config) for config in configs}
     for guard in guards.values():
         guard.start()
@@ -144,6 +153,7 @@ async def _obey(pipe: Connection, answer: Callable[[str, str], object]) -> None:
 
 def _machines(role: str, folder: Path, pipe: Connection) -> None:
     configs = [config for file in sorted(folder.glob("*/node.yaml")) if (config := load(file)).me.runs_groups]
+    gc.set_threshold(100_000, 50, 1_000)  # a collection of one machine would stop all of them
     asyncio.run({"agents": _agents, "guards": _guards}[role](configs, pipe))
 
 
@@ -295,7 +305,8 @@ async def measure(cluster: Loopback, etcd: Etcd | None, options: argparse.Namesp
         await client.apply(group(options.groups, nodes[1:]), timeout=PATIENCE)
         await watcher.until(lambda: watcher.running() == options.groups + 1)
         note("leader killed: a new group is Running, s", round(time.monotonic() - begun, 1))
-        await watcher.until(lambda: watcher.ready() == options.nodes - 1)
+        living = options.nodes - 1 - (leader == "w")  # a witness is its store
+        await watcher.until(lambda: watcher.ready() == living)
         note("... and all living nodes are Ready, s", round(time.monotonic() - begun, 1))
         await asyncio.sleep(TIMING["ttl"] + 5)  # not measured: every lease of the old leader is over
         held, after = await guards.ask()
@@ -311,7 +322,8 @@ async def run(options: argparse.Namespace) -> dict[str, object]:
             stack.push_async_callback(etcd.stop)
             await etcd.start()
         more = etcd.for_hasys() if etcd is not None else ["--profile=wan"]
-        return await measure(stack.enter_context(Loopback(options.profile_to, options=more)), etcd, options)
+        cluster = stack.enter_context(Loopback(options.profile_to, options=more, apart=True))
+        return await measure(cluster, etcd, options)
 
 
 def main() -> int:

@@ -39,10 +39,17 @@ class Loopback:
     """``with Loopback() as cluster``: three ``hasys store run`` processes; ``cluster.context`` is their client.yaml."""
 
     def __init__(
-        self, profile_to: Path | None = None, *, observers: int = 0, inside: bool = False, options: Sequence[str] = ()
+        self,
+        profile_to: Path | None = None,
+        *,
+        observers: int = 0,
+        inside: bool = False,
+        options: Sequence[str] = (),
+        apart: bool = False,
     ) -> None:
-        """``options``: more of ``hasys init``."""
-        self._options = options
+        """``options``: more of ``hasys init``. ``apart``: each store has a session, and so the priority over other
+        sessions that it has on a real machine."""
+        self._options, self._apart = options, apart
         self.names = (*NAMES, *(f"o{i}" for i in range(1, observers + 1)))
         """Members; stores run for :data:`NAMES` alone."""
         self.folder = self._folder = Path(tempfile.mkdtemp(prefix="hasys-bench."))
@@ -88,7 +95,8 @@ class Loopback:
         if self._inside:
             argv[2:4] = [str(INSIDE), str(self._folder / f"{name}.inside")]
         with (self._folder / f"{name}.log").open("wb") as said:
-            return subprocess.Popen(argv, stderr=said, stdout=said, env={**os.environ, "HASYS_LOG": "WARNING"})
+            environment = {**os.environ, "HASYS_LOG": "WARNING"}
+            return subprocess.Popen(argv, stderr=said, stdout=said, env=environment, start_new_session=self._apart)
 
     def _wait(self) -> None:
         until = time.monotonic() + READY

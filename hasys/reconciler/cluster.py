@@ -13,7 +13,7 @@ from hasys.api.client import Client
 from hasys.api.client.auth import NO_MEMBER
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
-from hasys.model.errors import Refused
+from hasys.model.errors import Refused, Unavailable, Unknown
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -21,6 +21,8 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 _UNKNOWN = re.compile(r"kind '(\w+)' is unknown")
+SLOWEST = 8
+"""So many times the pause that the leader asked for, while reports get no answer."""
 REMOVED = 5.0
 """Seconds between two attempts of an agent whose node was removed: it may be added again."""
 KINDS = ("Group", "Node", "Fencing", "Cluster", "Event", *MEMBER_KINDS)
@@ -139,16 +141,14 @@ class Cluster:
         statuses = [api_pb2.StatusReport(key=ref.key(), status=s) for ref, s in report.statuses.items()]
         results = [api_pb2.MonitorReport(key=ref.key(), result=r) for ref, r in report.results.items()]
         copies = [api_pb2.CopyReport(key=ref.key(), status=s) for ref, s in report.copies.items()]
-        answer = await self._client.report(
-            self._node,
-            statuses,
-            report.events,
-            runs=report.runs,
-            results=results,
-            copies=copies,
-            drills=report.drills,
-            figures=report.figures,
-        )
+        try:
+            answer = await self._client.report(
+                self._node, statuses, report.events, runs=report.runs, results=results, copies=copies,
+                drills=report.drills, figures=report.figures,
+            )  # fmt: skip
+        except (Unavailable, Unknown):  # a leader that is behind cannot ask for fewer: its answers come too late
+            self.pause = min(2 * self.pause, SLOWEST * self._client.spread)
+            raise
         self.pause = self._client.spread = answer.pause
         return list(answer.refused)
 

@@ -18,6 +18,8 @@ BIND_RETRY = 1.0
 _STRETCH, _LONGEST = 0.002, 0.02
 """Seconds for which a socket is read at one wake-up, at least and at most: a flood is read fast, and nothing else
 starves."""
+_OF_HEARTBEAT = 1 / 7
+"""With long timings it may take longer: the turns of a large cluster's leader are long too."""
 
 ROOM = 2 * 1024 * 1024
 """Bytes of unread datagrams that the kernel keeps per socket: a burst of garbage does not push keep-alives out."""
@@ -42,6 +44,10 @@ class Sockets:
         self._take = take
         self._refused = refused
         self._read_at = 0.0
+        self._longest = _LONGEST
+
+    def retime(self, heartbeat: float) -> None:
+        self._longest = max(_LONGEST, heartbeat * _OF_HEARTBEAT)
 
     async def run(self) -> None:
         """Until cancelled."""
@@ -74,7 +80,7 @@ class Sockets:
         """What came. Many guards may speak at once, and each waits for its answer: they get as much time as all else
         has taken since they had any. The event loop calls again while there are more."""
         loop = asyncio.get_running_loop()
-        until = loop.time() + min(max(_STRETCH, loop.time() - self._read_at), _LONGEST)
+        until = loop.time() + min(max(_STRETCH, loop.time() - self._read_at), self._longest)
         while True:
             try:
                 datagram, source = sock.recvfrom(LARGEST + 1)

@@ -29,6 +29,8 @@ from hasys.store.twins import Twins
 
 log = logging.getLogger(__name__)
 
+_REST = 5
+"""After all guards were judged, so many times as long passes before the next time."""
 _TOGETHER = 0.005
 """Seconds between two pushes of clients that nodes of a farm gave up: what many give up at once goes on together, for
 who gets it changes its kernel's filter each time."""
@@ -91,13 +93,14 @@ class LeaseServer:
         self._members: dict[str, Member] = {}
         self.set_members(config.members)
         self._sockets = Sockets(config.me.addresses, config.me.lease_port, self._take, self.refused)
+        self._sockets.retime(timing.heartbeat)
         self._callbacks: list[Callable[[], None]] = []
         self._silent: frozenset[str] = frozenset()
         self._twins, self._doubled = Twins(config.name), frozenset[str]()
         self._push_timer: asyncio.TimerHandle | None = None
         self._spread_timer: asyncio.TimerHandle | None = None
         self._rested = 0.0
-        """When as much time has passed since all guards were judged as that took."""
+        """When all guards may be judged again."""
         self._to_tell = False
         self._freed = set[str]()
         """Nodes that may get clients which others gave up."""
@@ -122,6 +125,7 @@ class LeaseServer:
 
     def retime(self, timing: Timing, ttl_max: float) -> None:
         self.granter.retime(timing, ttl_max)
+        self._sockets.retime(timing.heartbeat)
         if self._loop is not None:
             self._watch_silence()
 
@@ -274,7 +278,7 @@ class LeaseServer:
     # ------------------------------------------------------------------ pushes and callbacks
     def _spread(self) -> None:
         """Push what follows from news, and tell of them: at once, but of many guards' news at the same time only as
-        often as leaves the leader half of its time. So the work grows with the guards, not with their square."""
+        often as leaves the leader most of its time. So the work grows with the guards, not with their square."""
         if self._loop is None or self._spread_timer is not None:
             return
         begun = self._now()
@@ -286,7 +290,7 @@ class LeaseServer:
             self._to_tell = False
             self._tell()
         ended = self._now()
-        self._rested = ended + (ended - begun)
+        self._rested = ended + _REST * (ended - begun)
 
     def _spread_late(self) -> None:
         self._spread_timer = None

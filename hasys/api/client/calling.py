@@ -62,7 +62,11 @@ class Servers:
         """Connections to servers that are asked no more."""
 
     def _server(self, target: str) -> Server:
-        return Server(target, self._identity, lasting=self._lasting)
+        return Server(target, self._identity, lasting=self._lasting, slack=self._slack)
+
+    def _slack(self) -> float:
+        """Where a thousand come at once, who gives up on a server that is only busy makes it busier."""
+        return max(1.0, self.spread / 2)
 
     def with_metadata(self, metadata: Metadata) -> Self:
         """Another one that differs in nothing else: connections, and what is learned of the servers, are shared."""
@@ -296,7 +300,7 @@ class Servers:
                     server = left.pop(0)
                     waiting[asyncio.ensure_future(server.connect())] = server
                 done, _ = await asyncio.wait(
-                    waiting, timeout=STAGGER if left else CONNECT, return_when=asyncio.FIRST_COMPLETED
+                    waiting, timeout=self._slack() * (STAGGER if left else CONNECT), return_when=asyncio.FIRST_COMPLETED
                 )
                 for task in done:
                     server = waiting.pop(task)

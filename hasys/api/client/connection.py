@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -39,6 +40,8 @@ class Server:
     """Number of the identity that the channel shows."""
     retired: set[asyncio.Task[None]] = field(default_factory=set)
     lasting: bool = False
+    slack: Callable[[], float] = lambda: 1.0
+    """So many times the usual may it take to connect, and to answer a look."""
     shunned: float = 0.0
     """Until this time of the loop's clock others are asked first."""
     cut_off: float = 0.0
@@ -51,7 +54,8 @@ class Server:
             self.retire()
         if self.channel is None:
             self.shown = self.identity.number
-            self.channel = grpc.aio.secure_channel(self.target, self.identity.client(), options=_options(self.lasting))
+            options = _options(self.lasting, self.slack())
+            self.channel = grpc.aio.secure_channel(self.target, self.identity.client(), options=options)
         return self.channel
 
     def retire(self) -> None:
@@ -71,7 +75,7 @@ class Server:
         """Wait until it is connected (True) or known to be down (False)."""
         channel = self.open()
         try:
-            async with asyncio.timeout(CONNECT):
+            async with asyncio.timeout(CONNECT * self.slack()):
                 while True:
                     state = channel.get_state(try_to_connect=True)
                     if state is grpc.ChannelConnectivity.READY:
@@ -111,9 +115,11 @@ class Server:
             self.cut_off = self.shunned
 
 
-def _options(lasting: bool) -> list[tuple[str, int]]:
-    own = {"grpc.keepalive_time_ms": int(LASTING * 1000)} if lasting else {}
-    return list({**dict(_OPTIONS), **own}.items())
+def _options(lasting: bool, slack: float) -> list[tuple[str, int]]:
+    options = dict(_OPTIONS) | ({"grpc.keepalive_time_ms": int(LASTING * 1000)} if lasting else {})
+    for name in ("grpc.http2.ping_timeout_ms", "grpc.min_reconnect_backoff_ms"):
+        options[name] = int(options[name] * slack)
+    return list(options.items())
 
 
 async def answer_of(call: Any) -> Any:
