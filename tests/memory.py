@@ -67,12 +67,15 @@ class MemoryEngine:
         if self._leader != self._name:
             raise Unavailable("this member does not lead")
 
+    leading_for = 0.0
+    """Seconds since an earlier leader may have had proof."""
+
     def authority(self) -> Authority | None:
         """Evidence as of now, while this member leads."""
         if self._leader != self._name:
             return None
         now = asyncio.get_running_loop().time()
-        return Authority(term=self._term, applied=self._log.index, t_q=now, silent_since=now)
+        return Authority(term=self._term, applied=self._log.index, t_q=now, silent_since=now - self.leading_for)
 
     def status(self) -> EngineStatus:
         """One voter, always in agreement with itself."""

@@ -7,7 +7,7 @@ grants' business.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from datetime import UTC, datetime
 
@@ -24,6 +24,8 @@ DRILL = "hasys drill "
 RUN_ALLOWANCE = 30.0
 """Seconds beyond a command's timeout until its node must have said how it ended."""
 
+_LATER = "later"
+"""Instead of a refusal: the operation stays pending."""
 _IN_HAND = (
     OperationType.SWITCHOVER, OperationType.FAILOVER, OperationType.RESOLVE, OperationType.RETRY, OperationType.RESUME,
     OperationType.START,
@@ -52,10 +54,10 @@ def begin(draft: Draft, op: Operation) -> None:
     if missing:
         draft.finish(op, False, missing)
         return
-    if _stops_what_serves(draft, op) and not draft.look_at(earlier_grants_over(draft.view)):
-        return  # the next node could not begin yet: it serves on meanwhile
     early = _hears_more_soon(draft)
     refusal = "too early" if early and op.type is OperationType.DRAIN else _BEGIN[op.type](draft, op)
+    if refusal == _LATER:
+        return
     if refusal and early:
         draft.look_at(first_look(draft.view))
     elif refusal:
@@ -64,12 +66,14 @@ def begin(draft: Draft, op: Operation) -> None:
         draft.group(op.group, replace(draft.groups[op.group].record, failovers=()))
 
 
-def _stops_what_serves(draft: Draft, op: Operation) -> bool:
-    """In order to start it on another node."""
-    if op.type is OperationType.SWITCHOVER:
-        return draft.groups[op.group].phase is Phase.RUNNING
-    there = drains.on_node(draft, op.node) if op.type is OperationType.DRAIN else ()
-    return any(group.phase is Phase.RUNNING and group.assignment.node == op.node for group in there)
+def _serves_on(draft: Draft, groups: Iterable[Group]) -> bool:
+    """Under a new leader the next node could not begin yet: what runs is not stopped for it before then."""
+    runs = any(group.phase is Phase.RUNNING for group in groups)
+    return runs and not draft.look_at(earlier_grants_over(draft.view))
+
+
+def _drain(draft: Draft, op: Operation) -> str:
+    return _LATER if _serves_on(draft, drains.on_node(draft, op.node)) else drains.begin(draft, op)
 
 
 def _hears_more_soon(draft: Draft) -> bool:
@@ -143,7 +147,7 @@ def _switchover(draft: Draft, op: Operation) -> str:
             f"{op.group} cannot leave {a.node} in order: {group.disk_in_use}; end that first, "
             f"or hasys failover {op.group} --force --to {target}"
         )
-    return _move(draft, op, target, revoke=gone)
+    return _LATER if not gone and _serves_on(draft, [group]) else _move(draft, op, target, revoke=gone)
 
 
 def _busy(group: Group) -> str:
@@ -347,7 +351,7 @@ _BEGIN: dict[OperationType, Callable[[Draft, Operation], str]] = {
     OperationType.PAUSE: _pause,
     OperationType.RESUME: _pause,
     OperationType.FENCE_CONFIRM: _fence_confirm,
-    OperationType.DRAIN: drains.begin,
+    OperationType.DRAIN: _drain,
     OperationType.UNDRAIN: drains.end,
     OperationType.RUN: _run,
     OperationType.RESTART_PROCESS: _run,

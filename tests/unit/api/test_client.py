@@ -426,3 +426,13 @@ async def test_a_frozen_server_is_noticed_and_the_call_goes_elsewhere(cluster: C
             await client.list("Node")
             frozen.flowing.clear()
             assert len((await client.list("Node", timeout=LASTING + 4.0 if lasting else 4.0)).objects) == 3
+
+
+@pytest.mark.parametrize(("spread", "milliseconds"), [(0, 600), (2, 600), (12, 3600)])
+async def test_among_very_many_clients_a_server_has_longer_to_answer_a_look(
+    cluster: Cluster, spread: int, milliseconds: int
+) -> None:
+    async with Client(cluster.context(cluster.authority.issue("admin", "admin"), "n1")) as client:
+        client.spread = spread
+        options = dict(connection._options(lasting=True, slack=client.servers[0].slack()))
+        assert options["grpc.http2.ping_timeout_ms"] == milliseconds
