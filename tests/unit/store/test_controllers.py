@@ -183,9 +183,9 @@ async def test_a_member_that_does_not_lead_writes_nothing() -> None:
 
 
 @pytest.mark.anyio
-async def test_a_switchover_is_written_with_its_start_in_one_transaction() -> None:
+async def test_a_switchover_is_written_with_its_start_in_one_transaction(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(MemoryEngine, "leading_for", 60.0)  # the grants of an earlier leader are over
     async with bench() as b:
-        b.engine.leading_for = 60.0  # the grants of an earlier leader are over
         await b.apply_group()
         await b.rest()
         b.leases.holding["web"] = frozenset({"n1"})
