@@ -23,6 +23,11 @@ SEVERE = Fault.SILENT
 """From here on nobody is served."""
 
 
+def is_of_link(interface: str, text: str) -> bool:
+    """Does the stored text of a trouble tell of :attr:`Fault.LINK`?"""
+    return text.startswith(f"interface {interface} ")
+
+
 class LostNetworks(StrEnum):
     """For which loss a group leaves its node."""
 

@@ -1,17 +1,25 @@
-"""Of two members that reach etcd and not each other, the one with its networks in order shall lead."""
+"""Of two members that reach etcd and not each other, the one that has a link shall lead."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
+from hasys.model.networks import is_of_link
 from hasys.model.records import NodeState
 from hasys.store.machine import Machine
+from hasys.v1 import objects_pb2 as pb
 
 
 def is_stranded(machine: Machine, leader: str, me: str, unheard: Iterable[str]) -> bool:
-    """By what that leader has recorded itself: it has lost more interfaces than this member, and has none of the
-    ``unheard`` on its side. A record outlasts the change of leader, so the lead does not go back and forth."""
-    theirs, ours = machine.node(leader), machine.node(me)
-    if theirs is None or ours is None or len(theirs.status.networks) <= len(ours.status.networks):
+    """By what that leader has recorded itself: it has no link to any network of the members, this member has, and none
+    of the ``unheard`` is on its side. Records outlast a change of leader: the lead does not go back and forth."""
+    if not _is_unplugged(machine.node(leader)) or _is_unplugged(machine.node(me)):
         return False
     return all(node is None or node.status.state == NodeState.LOST for node in map(machine.node, unheard))
+
+
+def _is_unplugged(node: pb.Node | None) -> bool:
+    """Silence proves nothing, nor does one lost link: a cable between two nodes is lost for both."""
+    if node is None:
+        return False
+    return sum(is_of_link(*lost) for lost in node.status.networks.items()) >= len(node.spec.addresses)

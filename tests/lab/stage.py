@@ -82,7 +82,7 @@ class Stage:
 
     def make_leader(self, wanted: str) -> None:
         """``wanted`` leads, and the group is settled."""
-        self.cluster.make_leader(wanted, GROUP, freeze=IN_ETCD)
+        self.cluster.make_leader(wanted, GROUP, freeze=isinstance(self.cluster, EtcdCluster))
         self.web.wait_answer(10)
 
     def assert_felt_at_most(self, since: float, seconds: float) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.lab.etcds import ETCD, MEMBERS, EtcdCluster, EtcdLab
-from tests.lab.stage import GROUP, Act, Stage, lab_or_skip, pause, stage_of
+from tests.lab.stage import Act, Stage, lab_or_skip, pause, stage_of
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -26,7 +26,7 @@ def stage(request: pytest.FixtureRequest) -> Iterator[Stage]:
 def cut_off_as_leader(act: Act, name: str, how: str) -> float:
     if how == "silently" and act.stage.cluster.witness is None:
         pytest.skip("of two that hear nothing of each other, nothing tells who is cut off")
-    act.stage.cluster.make_leader(name, GROUP, freeze=True)
+    act.stage.make_leader(name)
     struck, machine = time.monotonic(), act.stage.machine(name)
     if how == "silently":
         machine.drop(networks=MEMBERS)
@@ -55,7 +55,7 @@ def test_a_standby_that_leads_and_is_cut_off_loses_the_lead_before_the_lease_of_
 
 
 def test_an_active_that_leads_and_is_cut_from_etcd_too_loses_the_group(act: Act) -> None:
-    act.stage.cluster.make_leader(act.active, GROUP, freeze=True)
+    act.stage.make_leader(act.active)
     struck = time.monotonic()
     act.stage.machine(act.active).drop()
     act.stage.wait_holder(act.standby, 3 * WORST)
@@ -63,7 +63,7 @@ def test_an_active_that_leads_and_is_cut_from_etcd_too_loses_the_group(act: Act)
 
 
 def test_a_member_that_is_cut_off_does_not_take_the_lead(act: Act) -> None:
-    act.stage.cluster.make_leader(act.active, GROUP, freeze=True)
+    act.stage.make_leader(act.active)
     struck, term = time.monotonic(), act.stage.cluster.status()["cluster"]["term"]
     act.stage.machine(act.standby).drop(networks=MEMBERS)
     pause(2 * TTL)

@@ -76,6 +76,8 @@ def _asked(address: str, query: str) -> list[Any]:
             found: list[Any] = json.load(answer)["data"]["result"]
             return found
     except urllib.error.HTTPError as e:
+        if e.code == 503:  # it is starting
+            return []
         raise AssertionError(f"{query}: {json.load(e)['error']}") from None
     except OSError:
         return []

@@ -102,6 +102,12 @@ class Etcd:
         self._turn = next(prompt, turns[0])
         return self.places[self._turn]
 
+    def owing(self, patience: float) -> dict[str, str]:
+        """What to say of the servers that have not answered for so many seconds, though they still may."""
+        since = asyncio.get_running_loop().time() - patience
+        late = (place for place, asked in self.asked.items() if min(asked, default=since) < since)
+        return {place: f"etcd at {place} did not answer within {show(patience)}" for place in late}
+
     async def txn(self, request: pb.TxnRequest, *, timeout: float, place: str = "") -> pb.TxnResponse:
         """Raises ``Unavailable`` when nothing has changed (:class:`Full`, when that is why), ``Unknown`` when it may
         have, ``Refused`` when it never can."""

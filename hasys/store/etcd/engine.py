@@ -288,7 +288,7 @@ class EtcdEngine:
                     await self._woken.wait()
 
     def _is_cut_off(self, leader: str) -> bool:
-        """From most of the members; or from this one, while it has nobody else and has lost a network."""
+        """From most of the members; or from this one, while it has nobody else and no link."""
         ours = self._company.apart_from(leader, self._leadership.timing.election_min)
         everybody = {member.name for member in self.roster.current.members}
         if not ours or self._leadership.yields():
@@ -352,7 +352,8 @@ class EtcdEngine:
                 "etcd is full: what runs goes on, and nothing can change; compact and defragment etcd, then disarm its"
                 " alarm"
             )
-        silent = "; ".join(troubles(self._etcd.places, self._etcd.troubles, self.roster.current.members))
+        failing = self._etcd.owing(self._leadership.timing.leader_fallback) | self._etcd.troubles
+        silent = "; ".join(troubles(self._etcd.places, failing, self.roster.current.members))
         return silent or (self._upkeep.message if self._log.loaded else "reads its state from etcd")
 
     async def _next_move(self) -> None:

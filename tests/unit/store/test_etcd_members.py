@@ -69,22 +69,27 @@ async def test_members_are_apart_from_a_leader_only_if_none_of_them_reaches_it(
     assert one.apart_from("n2", 60) == set()
 
 
+UNPLUGGED = {name: f"interface {name} has no carrier: cable or switch port" for name in ("eth0", "eth1")}
+
+
 @pytest.mark.parametrize(
     ("leader", "ours", "third", "stranded"),
     [
-        (["eth0", "eth1"], ["eth1"], "Lost", True),
-        (["eth1"], ["eth1"], "Lost", False),
-        (["eth1"], ["eth0", "eth1"], "Lost", False),
-        (["eth0", "eth1"], [], "Ready", False),
+        (UNPLUGGED, {"eth1": UNPLUGGED["eth1"]}, "Lost", True),
+        ({"eth1": UNPLUGGED["eth1"]}, {}, "Lost", False),
+        ({name: f"nobody answers on {name}, asked were n2" for name in UNPLUGGED}, {}, "Lost", False),
+        (UNPLUGGED, UNPLUGGED, "Lost", False),
+        (UNPLUGGED, {}, "Ready", False),
     ],
 )
-def test_a_leader_is_stranded_when_it_has_lost_more_interfaces_and_has_nobody_on_its_side(
-    leader: list[str], ours: list[str], third: str, stranded: bool
+def test_a_leader_is_stranded_when_it_alone_has_no_link_at_all_and_has_nobody_on_its_side(
+    leader: dict[str, str], ours: dict[str, str], third: str, stranded: bool
 ) -> None:
     machine, command = Machine(), store_pb2.Command()
-    for name, lost, state in (("n1", leader, "Ready"), ("n2", ours, "Ready"), ("w", [], third)):
+    for name, lost, state in (("n1", leader, "Ready"), ("n2", ours, "Ready"), ("w", {}, third)):
         node = command.mutations.add().put_spec.node
         node.metadata.name, node.status.state = name, state
-        node.status.networks.update(dict.fromkeys(lost, "no carrier"))
+        node.spec.addresses.extend(["10.0.0.1", "10.1.0.1"])
+        node.status.networks.update(lost)
     machine.apply(1, command.SerializeToString())
     assert is_stranded(machine, "n1", "n2", ["w"]) == stranded
