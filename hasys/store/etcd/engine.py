@@ -288,7 +288,7 @@ class EtcdEngine:
                     await self._woken.wait()
 
     def _is_cut_off(self, leader: str) -> bool:
-        """From most of the members; or from this one, while it has nobody else and no link."""
+        """From most of the members; or from this one, while it has nobody else and has lost a link."""
         ours = self._company.apart_from(leader, self._leadership.timing.election_min)
         everybody = {member.name for member in self.roster.current.members}
         if not ours or self._leadership.yields():

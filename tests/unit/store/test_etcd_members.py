@@ -69,27 +69,25 @@ async def test_members_are_apart_from_a_leader_only_if_none_of_them_reaches_it(
     assert one.apart_from("n2", 60) == set()
 
 
-UNPLUGGED = {name: f"interface {name} has no carrier: cable or switch port" for name in ("eth0", "eth1")}
+UNPLUGGED = {"eth0": "interface eth0 has no carrier: cable or switch port"}
 
 
 @pytest.mark.parametrize(
     ("leader", "ours", "third", "stranded"),
     [
-        (UNPLUGGED, {"eth1": UNPLUGGED["eth1"]}, "Lost", True),
-        ({"eth1": UNPLUGGED["eth1"]}, {}, "Lost", False),
-        ({name: f"nobody answers on {name}, asked were n2" for name in UNPLUGGED}, {}, "Lost", False),
+        (UNPLUGGED, {}, "Lost", True),
+        ({"eth0": "nobody answers on eth0, asked were n2"}, {}, "Lost", False),
         (UNPLUGGED, UNPLUGGED, "Lost", False),
         (UNPLUGGED, {}, "Ready", False),
     ],
 )
-def test_a_leader_is_stranded_when_it_alone_has_no_link_at_all_and_has_nobody_on_its_side(
+def test_a_leader_is_stranded_when_it_alone_has_lost_a_link_and_has_nobody_on_its_side(
     leader: dict[str, str], ours: dict[str, str], third: str, stranded: bool
 ) -> None:
     machine, command = Machine(), store_pb2.Command()
     for name, lost, state in (("n1", leader, "Ready"), ("n2", ours, "Ready"), ("w", {}, third)):
         node = command.mutations.add().put_spec.node
         node.metadata.name, node.status.state = name, state
-        node.spec.addresses.extend(["10.0.0.1", "10.1.0.1"])
         node.status.networks.update(lost)
     machine.apply(1, command.SerializeToString())
     assert is_stranded(machine, "n1", "n2", ["w"]) == stranded
