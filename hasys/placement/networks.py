@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from hasys.model.networks import SEVERE, Fault, LostNetworks, Trouble
 from hasys.model.view import Group, View
-from hasys.placement.conditions import condition_of
+from hasys.placement.conditions import condition_of, contact
 
 SETTLE = {Fault.LINK: 0.05, Fault.SILENT: 1.0, Fault.GATEWAY: 1.0}
 """Seconds between a node's word that it lost a network and the move: what struck all nodes at once is told by the
@@ -80,9 +80,17 @@ def better(group: Group, trouble: Trouble, able: Iterable[str], view: View) -> l
     for node in able:
         other = fault(group, node, view)
         tried = trouble.fault is Fault.GATEWAY and node in group.record.failures  # there and back, without end
+        if trouble.fault is Fault.SILENT and not _heard_since(node, group.assignment.node, view):
+            continue  # it may be the one that is cut off, and only not called lost yet
         if other < trouble.fault and other != Fault.UNSTEADY and node != group.assignment.node and not tried:
             found.append(node)
     return found
+
+
+def _heard_since(node: str, holder: str, view: View) -> bool:
+    """After the holder told of its networks."""
+    told, heard = view.nodes[holder].seen.networks_since, contact(view.nodes[node], view)
+    return told is None or (heard is not None and heard >= told)
 
 
 def settled(group: Group, trouble: Trouble, view: View) -> float:
