@@ -290,9 +290,9 @@ def test_row_17_without_witness_and_standby_the_active_fences_itself_and_serves_
     act.stage.lab.power_off("w")
     act.stage.lab.power_off(act.standby)
     struck = time.monotonic()  # until here there was a majority
-    act.stage.wait_holder(None, timeout=2)
-    pause(2)
-    assert act.stage.watch.last_answer(VIP, act.active, struck + 2) is None
+    act.stage.wait_holder(None, timeout=LEASE_OVER)
+    pause(LEASE_OVER)
+    assert act.stage.watch.last_answer(VIP, act.active, struck + LEASE_OVER) is None
     act.stage.lab.power_on("w")
     act.stage.wait_holder(act.active)
     act.told("RestartOnNode", f"starts again on {act.active}", f"the guard of {act.active} fenced it")

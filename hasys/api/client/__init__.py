@@ -35,6 +35,8 @@ MEMBERS_TIMEOUT = 20.0
 INVENTORY_TIMEOUT = 20.0
 """Seconds until a busy machine has said what it has, or what a monitor sees there."""
 
+QUIET = 10.0
+"""Seconds without a status after which its watch is begun anew: one is due each second."""
 _SESSION = secrets.token_hex(8)
 """Of this process, whose monotonic clock dates its reports."""
 
@@ -298,7 +300,7 @@ class Client(Servers):
         whole = Whole() if changes_only and not differences else None
         answers = self.follow(
             "/hasys.v1.Status/Watch", lambda: request, api_pb2.StatusResponse, relist=lambda: None,
-            best=lambda answer: answer.cluster.quorum or not answer.HasField("cluster"),
+            best=lambda answer: answer.cluster.quorum or not answer.HasField("cluster"), quiet=QUIET,
         )  # fmt: skip
         async with aclosing(answers):
             async for answer in answers:

@@ -194,25 +194,30 @@ class Servers:
         response: type[Answer],
         relist: Callable[[], None],
         best: Callable[[Answer], bool] = lambda _: True,
+        quiet: float | None = None,
     ) -> AsyncGenerator[Answer, None]:
         """The answers of a stream without an end, asked for anew whenever it breaks; ``relist`` is called when the next
         request must ask for everything. Raises what repeating cannot mend, and ``Unavailable`` when even the first
         answer does not come within the context's patience. A server whose answers are not ``best`` is left for one that
-        knows a leader."""
+        knows a leader, and one that says nothing for ``quiet`` seconds for any other."""
         backoff, patience, older = Backoff(lambda: self.spread), Patience(self.context.patience), set[str]()
         while True:
             try:
                 server, alive = await self.find(), False
                 call = server.stream(path, response)(request(), metadata=self.metadata)
                 homeward, away = self._homeward(server, call), None
+                silence = _impatient(server, call, quiet)
                 try:
                     async for answer in call:
+                        if silence is not None:
+                            silence.cancel()  # the time that the reader takes does not count
                         backoff.reset()
                         alive = True
                         patience.answered()
                         if away is None and not best(answer):
                             away = asyncio.ensure_future(self._leave(server, call))
                         yield answer
+                        silence = _impatient(server, call, quiet)
                 except grpc.aio.AioRpcError as e:
                     error = from_status(e)
                     if not alive:
@@ -225,7 +230,7 @@ class Servers:
                         raise
                     continue  # our own server serves again, or the connection was retired
                 finally:
-                    for looking in filter(None, (homeward, away)):
+                    for looking in filter(None, (homeward, away, silence)):
                         looking.cancel()
                     call.cancel()
             except Relist:
@@ -312,6 +317,16 @@ class Servers:
             for task in waiting:
                 task.cancel()
         raise Unreached(f"no server reached: tried {', '.join(self.context.servers)}")
+
+
+def _impatient(server: Server, call: Any, quiet: float | None) -> asyncio.TimerHandle | None:
+    """A connection that lives does not prove that its stream does."""
+
+    def leave() -> None:
+        server.shun()
+        call.cancel()
+
+    return None if quiet is None else asyncio.get_running_loop().call_later(quiet, leave)
 
 
 def _check_size(request: Message) -> None:

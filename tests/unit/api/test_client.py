@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from contextlib import aclosing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ from hasys.api.client import Client, Context, connection, from_node_config, load
 from hasys.api.client.connection import LASTING
 from hasys.api.schema.errors import NO_ROLE, Denied, TooLarge
 from hasys.api.schema.kinds import Ref
+from hasys.api.server.status import StatusService
 from hasys.model.errors import ConfigRefused, TimedOut, Unavailable, Unknown, Unreached
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -312,6 +314,24 @@ async def test_a_watch_goes_on_when_its_connection_was_closed_under_it(
         assert [c.object.group.metadata.name for c in (await anext(objects)).changes] == ["web"]
         for _ in range(3):  # more than what had arrived before
             await anext(status)
+
+
+async def test_a_watch_of_the_status_that_falls_silent_on_a_living_connection_is_begun_anew(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    look, hung = StatusService._look, []
+
+    async def hangs_once(self: StatusService) -> Any:
+        if not hung:
+            hung.append(True)
+            await asyncio.Event().wait()
+        return await look(self)
+
+    monkeypatch.setattr(StatusService, "_look", hangs_once)
+    monkeypatch.setattr("hasys.api.client.QUIET", 0.5)
+    async with asyncio.timeout(20), aclosing((await cluster.client()).watch_status()) as status:
+        await anext(status)
+    assert hung
 
 
 async def test_a_client_that_is_closed_ends_its_watches(cluster: Cluster) -> None:
