@@ -230,9 +230,9 @@ class Servers:
                         raise
                     continue  # our own server serves again, or the connection was retired
                 finally:
-                    for looking in filter(None, (homeward, away, silence)):
-                        looking.cancel()
-                    call.cancel()
+                    for under_way in (homeward, away, silence, call):
+                        if under_way is not None:
+                            under_way.cancel()
             except Relist:
                 relist()
                 continue
