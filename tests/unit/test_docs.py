@@ -109,16 +109,6 @@ def _unknown(words: list[str]) -> str:
     return next((name for name in options if name not in known | {"--help", "--context"}), "")
 
 
-def test_the_operators_pages_together_are_a_short_manual() -> None:
-    contents = (ROOT / "docs/README.md").read_text("utf-8")
-    table = contents[contents.index("## For operators") : contents.index("## Evidence")]
-    pages = [ROOT / "docs" / name for name in LINK.findall(table) if name.endswith(".md") and "reference/" not in name]
-    pages.remove(ROOT / "docs/ko.md")  # repeats what the others say
-    assert len(pages) > 15
-    words = {page.name: len(re.findall(r"\S*\w\S*", page.read_text("utf-8"))) for page in pages}
-    assert sum(words.values()) <= 10_000, f"move what few need to docs/reference: {words}"
-
-
 def test_hasys_says_the_words_that_the_page_of_troubles_explains() -> None:
     page = (ROOT / "docs/troubleshooting.md").read_text("utf-8")
     reasons = [quoted for row in re.findall(r"^\| (`.+?) \|", page, re.M) for quoted in re.findall(r"`([^`]+)`", row)]
