@@ -217,6 +217,11 @@ class NodeConfig:
         return self.data_dir / "tokens"
 
     @property
+    def quarantine_index(self) -> Path:
+        """The directory that lists this node's quarantined data (:mod:`hasys.quarantine`)."""
+        return self.data_dir / "quarantine"
+
+    @property
     def guard_notes(self) -> Path:
         """What the guard holds, for the time after a reset (hasys.guard.notes)."""
         return self.data_dir / "guard.notes"
