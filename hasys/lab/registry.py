@@ -9,7 +9,7 @@ from __future__ import annotations
 import fcntl
 import os
 import secrets
-import shutil
+import subprocess
 import sys
 import time
 from collections.abc import Iterator
@@ -79,8 +79,16 @@ class Record:
         if NETNS.is_dir():
             for path in NETNS.glob(f"hl-{self.id}-*"):
                 run("ip", "netns", "del", path.name)
-        shutil.rmtree(self.data, ignore_errors=True)
-        shutil.rmtree(self.folder, ignore_errors=True)
+        remove_tree(self.data)
+        remove_tree(self.folder)
+
+
+def remove_tree(path: Path) -> None:
+    """Remove a directory tree of any depth. Anything that cannot be removed, such as a mount point, is left behind.
+
+    ``shutil.rmtree`` recurses, so it raises ``RecursionError`` below about 1,000 levels. ``rm`` has no such limit.
+    """
+    subprocess.run(["rm", "-rf", "--one-file-system", "--", str(path)], stderr=subprocess.DEVNULL, check=False)
 
 
 def claim() -> Record:
