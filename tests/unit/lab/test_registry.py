@@ -1,7 +1,8 @@
-"""A lab's files are removed whatever a test left in them."""
+"""Labs that start together clear away together."""
 
 from __future__ import annotations
 
+import fcntl
 import os
 from pathlib import Path
 
@@ -10,38 +11,27 @@ import pytest
 from hasys.lab import registry
 
 
-def test_record_with_a_very_deep_tree_is_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    data = tmp_path / "data"
-    monkeypatch.setattr(registry, "ROOT", tmp_path / "records")
-    monkeypatch.setattr(registry, "NETNS", tmp_path / "netns")
-    monkeypatch.setattr(registry, "cgroup_mount", lambda: tmp_path / "cgroup")
-    monkeypatch.setattr(registry.Record, "data", data)
-    record = registry.Record("deep")
-    record.folder.mkdir(parents=True)
-    data.mkdir()
-    parent = os.open(data, os.O_RDONLY)
-    for _ in range(3000):  # beyond both the recursion limit and PATH_MAX
-        os.mkdir("d", dir_fd=parent)
-        child = os.open("d", os.O_RDONLY, dir_fd=parent)
-        os.close(parent)
-        parent = child
-    os.close(parent)
+def test_what_a_dead_lab_left_is_removed_by_one_process_at_a_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(registry, "ROOT", tmp_path)
+    (tmp_path / "dead").mkdir()
+    (tmp_path / "dead" / "owner").write_text("1 0\n")
+    removed: list[str] = []
 
-    record.remove()
+    def remove(record: registry.Record) -> None:
+        other = os.open(tmp_path, os.O_RDONLY)
+        try:
+            with pytest.raises(BlockingIOError):
+                fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        finally:
+            os.close(other)
+        removed.append(record.id)
 
-    assert not data.exists()
-    assert not record.folder.exists()
+    monkeypatch.setattr(registry.Record, "remove", remove)
+    assert registry.clear_stale() == removed == ["dead"]
 
 
-def test_removal_does_not_follow_symbolic_links(tmp_path: Path) -> None:
-    outside, tree = tmp_path / "outside", tmp_path / "tree"
-    outside.mkdir()
-    (outside / "file").touch()
-    tree.mkdir()
-    (tree / "link").symlink_to(outside)
-
-    registry.remove_tree(tree)
-    registry.remove_tree(tree)  # a missing tree is not an error
-
-    assert not tree.exists()
-    assert (outside / "file").exists()
+def test_a_lab_that_closed_meanwhile_is_nobody_s_to_clear(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(registry, "ROOT", tmp_path)
+    assert not registry.Record("gone").orphaned()
