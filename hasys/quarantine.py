@@ -180,13 +180,17 @@ class Quarantine:
 
 def check_space(parent: Path, needed: int, what: str) -> None:
     """Raise :class:`NoSpace` unless ``needed`` bytes and a reserve are free on the file system of ``parent``."""
-    usage = shutil.disk_usage(_nearest_existing(parent))
-    required = needed + min(usage.total // 20, MAX_RESERVE)
-    if needed and usage.free < required:
+    if not has_space(parent, needed):
         raise NoSpace(
-            f"cannot quarantine {what} because {parent} has {show_bytes(usage.free)} free and needs "
-            f"{show_bytes(required)}; free some space there, or delete old entries with 'hasys quarantine delete'"
+            f"cannot quarantine {what} because {parent} has too little free space for {show_bytes(needed)}; "
+            "free some space there, or delete old entries with 'hasys quarantine delete'"
         )
+
+
+def has_space(directory: Path, needed: int) -> bool:
+    """Return whether ``needed`` bytes fit on the file system of ``directory`` and leave the reserve free."""
+    usage = shutil.disk_usage(_nearest_existing(directory))
+    return not needed or usage.free >= needed + min(usage.total // 20, MAX_RESERVE)
 
 
 def disk_usage(path: Path) -> int:

@@ -25,6 +25,7 @@ from hasys.config.reading import load
 from hasys.guard.arbiter import seat_of
 from hasys.lease.rights import LIFE
 from hasys.model.errors import ConfigRefused, Refused
+from hasys.quarantine import Quarantine
 
 _MARKS = {GOOD: ("ok", "green"), WARN: ("look", "yellow"), BAD: ("BAD", "bold red")}
 
@@ -114,6 +115,7 @@ def _node(config: NodeConfig) -> Iterable[Finding]:
             yield found
         yield from names(config)
         yield from rounds(config)
+        yield from _quarantined(config)
     yield from ways(config)
     if config.me.runs_groups:
         yield machine.watchdog(config.watchdog)
@@ -127,6 +129,14 @@ def _node(config: NodeConfig) -> Iterable[Finding]:
 def keeps_copies(config: NodeConfig) -> bool:
     """Is there a copy of directories, or should there be one? What keeps the first one away is to be found too."""
     return any((folder / "directories").exists() for folder in (config.data_dir, config.run_dir))
+
+
+def _quarantined(config: NodeConfig) -> Iterable[Finding]:
+    if entries := Quarantine(config.quarantine_index).entries():
+        found = f"entries: {len(entries)}; disk space in use until they are deleted"
+        yield Finding(
+            WARN, "quarantine", found, "recover what you need and delete the rest; see 'hasys quarantine list'"
+        )
 
 
 def _space(folder: Path) -> Finding:

@@ -12,15 +12,14 @@ from typing import TYPE_CHECKING
 import click
 
 from hasys.api.schema.kinds import wrap
-from hasys.cli import context
-from hasys.cli.home import members_here
 from hasys.cli.install import forget_changes, remove_service
 from hasys.cli.language import tell
+from hasys.cli.localnode import local_node
 from hasys.cli.operate import run_operation
 from hasys.config import NodeConfig
-from hasys.config.reading import load
 from hasys.model.errors import Conflict, HasysError, Refused, TimedOut
 from hasys.processes import RoleLock
+from hasys.quarantine import Quarantine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -46,7 +45,12 @@ def leave(path: Path | None, yes: bool) -> None:
     removed, and so are its keys and data. Refused when the others would have no majority, or nowhere to run the groups.
     Interrupted, the same command goes on.
     """
-    config = load(path) if path else _here()
+    config = local_node(path)
+    if entries := Quarantine(config.quarantine_index).entries():
+        raise Refused(
+            f"{config.name} still has quarantined data ({', '.join(entry.id for entry in entries)}); export what you"
+            " need with 'hasys quarantine export', and remove it with 'hasys quarantine delete'"
+        )
     if not yes:
         question = f"{config.name} leaves cluster {config.cluster}: its keys and data here are removed. Go on"
         click.confirm(question, abort=True, err=True)
@@ -58,16 +62,6 @@ def leave(path: Path | None, yes: bool) -> None:
         )
     forget_changes(config)
     _remove_keys(config)
-
-
-def _here() -> NodeConfig:
-    """The member that this machine is. Raises :class:`Refused` unless there is exactly one."""
-    here = members_here(context.BASE.glob("*/*/node.yaml"))
-    if not here:
-        raise Refused(f"no member in {context.BASE} has an address of this machine: name its node.yaml with --config")
-    if len(here) > 1:
-        raise Refused(f"this machine is {len(here)} members: say which one leaves, its node.yaml, with --config")
-    return here[0]
 
 
 async def _leave(config: NodeConfig) -> None:

@@ -69,6 +69,7 @@ COMMANDS = {
     "member": Lazy("hasys.cli.member", "member", "Members of the cluster: list, add, remove, replace.", _ACT),
     "site": Lazy("hasys.cli.site", "site", "Another site takes over when this one is lost.", _ACT),
     "manager": Lazy("hasys.cli.manager", "manager", "The web page for people: run it, let it into a cluster.", _ACT),
+    "quarantine": Lazy("hasys.cli.quarantine", "quarantine", "List, export or delete quarantined data.", _ACT),
     "backup": Lazy("hasys.cli.backup", "backup", "Write the whole store to a file.", _ACT),
     "restore": Lazy("hasys.cli.backup", "restore", "Begin the store anew from a backup.", _ACT),
     "command-files": Lazy("hasys.cli.commandfiles", "command_files", "Commands as files in a directory.", _RUN),

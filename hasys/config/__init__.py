@@ -132,6 +132,10 @@ class Etcd:
     """What the keys of this cluster begin with."""
 
 
+CONFIG_VARIABLE = "HASYS_NODE_CONFIG"
+"""The environment variable in which an agent passes the path of its node.yaml to the commands of ``hasys run``."""
+
+
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
     """The checked content of node.yaml. Paths are absolute."""

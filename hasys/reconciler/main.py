@@ -27,6 +27,7 @@ from hasys.monitors.behind import Behind
 from hasys.monitors.machine import Machine
 from hasys.monitors.own import processes
 from hasys.notify import Notifier
+from hasys.quarantine import Quarantine
 from hasys.reconciler import commonstart, lastknown
 from hasys.reconciler import copies as copied
 from hasys.reconciler import copyaround as replicated
@@ -49,6 +50,7 @@ from hasys.reconciler.link import GuardLink
 from hasys.reconciler.members import Members
 from hasys.reconciler.own import Own
 from hasys.reconciler.parts import ref_of
+from hasys.reconciler.quarantine import QuarantineReporter
 from hasys.reconciler.readiness import Readiness
 from hasys.reconciler.rebooting import Rebooting
 from hasys.reconciler.rehearsing import Schedules
@@ -145,6 +147,8 @@ class Agent:
         self.witnessing = Witnessing(
             self.link, cluster.report, config.name, Aside(config.data_dir / "aside", self._kept, config.name)
         )
+        quarantine = Quarantine(config.quarantine_index)
+        self.quarantine_reporter = QuarantineReporter(config.name, quarantine, cluster.report)
         self.members = Members(self.cache, self.link, cluster.set_servers, config.me)
         self.standbys = Standbys(self.cache, self.link, config.name)
         self._outputs = Outputs(config.run_dir / "output")
@@ -163,7 +167,7 @@ class Agent:
         )
         told, asked = cluster.report, (self._compare, self._drills.run)
         self.schedules = Schedules(config.name, self.cache, self._drills.run, told, self.reporter.event)
-        self.runs = Runs(config.name, own, records, self._outputs, told, Own(config.run_dir), *asked)
+        self.runs = Runs(config.name, own, records, self._outputs, told, Own(config.run_dir), *asked, config.path)
         not_rebooted = partial(self._failed, "NodeNotRebooted")
         self.rebooting = Rebooting(config.name, config.reboot, self.cache, records, (self._run_reboot, not_rebooted))
         gates = Gates(self.cache, self.link, config.name, self.addresses.native)
@@ -241,6 +245,7 @@ class Agent:
                 farm=partial(farm, self.cache, config.name),
                 ledger=lambda volume: Ledger(config.name, self.cache, cluster, ref_of(volume)),
                 save_file=cluster.save_file,
+                quarantine=quarantine,
                 server=Behind(base, config.name).look,
                 lead=partial(lead, self.cache, config.name),
             ).make,
@@ -278,6 +283,7 @@ class Agent:
             self.networks,
             self.rebooting,
             self.schedules,
+            self.quarantine_reporter,
         )  # fmt: skip
         for part in parts:
             self._tasks.start_soon(lasting, type(part).__name__.lower(), part.run)

@@ -9,12 +9,14 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from pathlib import Path
 
 import anyio
 from anyio.abc import TaskGroup
 
 from hasys.api.schema.asked import drilled
 from hasys.api.schema.kinds import runner_of
+from hasys.config import CONFIG_VARIABLE
 from hasys.model.errors import HasysError
 from hasys.reconciler.cluster import Report
 from hasys.reconciler.drills import Inconclusive
@@ -53,6 +55,7 @@ class Runs:
         own: Own,
         compare: Callable[[str], Awaitable[tuple[bool, str]]],
         drill: Callable[[Sequence[str], float], Awaitable[pb.DrillReport]],
+        config_file: Path | None = None,
     ) -> None:
         """``compare``: all copies of a group's directories; whether they are the same, and what was found. ``drill``:
         groups, with an end after so many seconds."""
@@ -64,6 +67,7 @@ class Runs:
         self._own = own
         self._compare = compare
         self._drill = drill
+        self._environment = {CONFIG_VARIABLE: str(config_file)} if config_file else {}
         self._known: set[str] = set()
         self._room = anyio.CapacityLimiter(AT_ONCE)
 
@@ -158,7 +162,7 @@ class Runs:
         file = self._outputs.file(PLACE, name)
         timeout = spec.timeout.ToNanoseconds() / 1e9 if spec.HasField("timeout") else TIMEOUT
         try:
-            command = Command(_own(spec.command), spec.user or "root")
+            command = Command(_own(spec.command), spec.user or "root", environment=self._environment)
             ended = await scripts.run(command, Cgroup(self._base.path / f"run.{name}"), output.pipe_of(file), timeout)
         except HasysError as e:
             return pb.RunResult(outcome=str(e))

@@ -9,20 +9,25 @@ from node to node that what reads it would refuse: found out after a failover th
 from __future__ import annotations
 
 import grp
+import logging
 import pwd
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 
 import anyio
 from anyio import to_thread
 
 from hasys.model.errors import HasysError
 from hasys.model.reasons import reason
+from hasys.quarantine import Origin, Quarantine
 from hasys.resources import output, scripts, settings
 from hasys.resources.kept_file import Do, KeptFile, Look, Manner, Stamp, as_text, decide, digest
 from hasys.resources.port import Driver, Permanent, State, Surroundings, Temporary, Trace
 from hasys.resources.service import Home, command_of
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
 
 LOOK = 1.0
 """Seconds between two looks at the file. An edit counts when two looks find the same."""
@@ -37,13 +42,21 @@ CODECS = {pb.ConfigFileSpec.UTF8: "utf-8", pb.ConfigFileSpec.CP949: "cp949"}
 class ConfigFile(Driver):
     """See the module."""
 
-    def __init__(self, around: Surroundings, resource: pb.ConfigFile, home: Home, save: Save) -> None:
+    def __init__(
+        self,
+        around: Surroundings,
+        resource: pb.ConfigFile,
+        home: Home,
+        save: Save,
+        quarantine: Quarantine | None = None,
+    ) -> None:
         """``save``: puts a text into the store. Raises ``HasysError``."""
         super().__init__(around)
         self._generation = resource.metadata.generation
         self._spec = spec = resource.spec
         self._home = home
         self._save = save
+        self._quarantine = quarantine
         self._file = KeptFile(spec.path)
         self._stamp: Stamp | None = None
 
@@ -109,6 +122,17 @@ class ConfigFile(Driver):
         kept = await to_thread.run_sync(lambda: self._file.write(wanted, manner, set_aside=set_aside))
         if kept is not None:
             self.around.record("ConfigFileReplaced", f"{self._file.path} was edited on this node: see {kept}")
+            await to_thread.run_sync(self._register, kept)
+
+    def _register(self, kept: Path) -> None:
+        """List the replaced file in the quarantine. The file is safe already, so a failure must not stop the group."""
+        if self._quarantine is None:
+            return
+        place, why = self.around.place, "the file was edited on this node and replaced by the cluster's version"
+        try:
+            self._quarantine.register(Origin("ConfigFile", place.group, place.name, str(self._file.path), why), kept)
+        except OSError as error:
+            log.warning("%s is not listed in the quarantine: %s", kept, error)
 
     async def _take_back(self, before: bytes, refused: bytes, why: str) -> None:
         """The text from before counts again, on every node. Raises ``HasysError`` when the store did not hear of it."""

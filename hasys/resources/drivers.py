@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from hasys.api.schema.addresses import gets
 from hasys.api.schema.kinds import Resource
 from hasys.model.farms import is_seat
+from hasys.quarantine import Quarantine
 from hasys.resources.addresses import Addresses
 from hasys.resources.announce import Announcer
 from hasys.resources.application import application, database
@@ -76,6 +77,9 @@ class Drivers:
     save_file: Callable[[api_pb2.SaveFileRequest], Awaitable[None]] = _nowhere
     """Puts the text of a ConfigFile into the store. Raises ``HasysError``."""
 
+    quarantine: Quarantine | None = None
+    """Records the edited files that a ConfigFile replaces."""
+
     server: Callable[[pb.LoadBalancer, pb.RealServer], Look] = lambda balancer, server: _well
     """What looks at a server behind a balancer."""
     ipvs: Ipvs = field(default_factory=Kernel)
@@ -105,7 +109,7 @@ class Drivers:
             case pb.ReplicatedDirectory():
                 return ReplicatedDirectory(around, resource.spec, self._home(around), self.worker(resource))
             case pb.ConfigFile():
-                return ConfigFile(around, resource, self._home(around), self.save_file)
+                return ConfigFile(around, resource, self._home(around), self.save_file, self.quarantine)
             case pb.Share():
                 return share(around, resource)
             case pb.LoadBalancer():

@@ -6,16 +6,19 @@ import json
 import os
 import shutil
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, TypeAlias
 
 import click
 
+from hasys.cli.localnode import local_node
 from hasys.cli.volume import changing, machine, making, mending, moving, plan
 from hasys.disks.device import number_of
 from hasys.disks.names import stable_name
 from hasys.drbd import Down
 from hasys.model.drbd import Volume
 from hasys.model.errors import Refused
+from hasys.quarantine import Origin, Quarantine
 
 Answer: TypeAlias = dict[str, Any]
 
@@ -89,6 +92,12 @@ def set_aside(resource: str, device: str, folder: str, offset: int) -> Answer:
     return {"done": done, "size": size, "image": image}
 
 
+def quarantine(group: str, name: str, device: str, image: str) -> Answer:
+    """List the image of a split-brain victim in this node's quarantine."""
+    origin = Origin("ReplicatedVolume", group, name, device, "this replica lost a split brain")
+    return {"id": Quarantine(local_node().quarantine_index).register(origin, Path(image)).id}
+
+
 def discard(resource: str) -> Answer:
     mending.discard(resource)
     return {}
@@ -138,8 +147,8 @@ def _planned(name: str) -> plan.Plan:
 STEPS: dict[str, Callable[..., Answer]] = {
     step.__name__: step
     for step in (
-        check, make, first, used, fill, state, connect, let_go, set_aside, discard, verify, renew, known, may_extend,
-        extend, grow, unmake,
+        check, make, first, used, fill, state, connect, let_go, set_aside, quarantine, discard, verify, renew, known,
+        may_extend, extend, grow, unmake,
     )
 }  # fmt: skip
 

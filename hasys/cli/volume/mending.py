@@ -14,6 +14,7 @@ from pathlib import Path
 
 from hasys.cli.volume import machine
 from hasys.cli.volume.making import mounted
+from hasys.files import sync_names
 from hasys.model.drbd import STAND_ALONE, Volume
 from hasys.model.errors import Refused
 
@@ -91,6 +92,7 @@ def set_aside(resource: str, device: str, folder: str, offset: int, limit: float
                 return offset, size, ""
             image = part.with_name(f"{resource}-{time.strftime('%Y%m%d-%H%M%S')}.img")
             part.rename(image)
+            sync_names(image.parent)
         except Refused:
             part.unlink()
             raise

@@ -57,6 +57,11 @@ async def resolve(cluster: Cluster, one: Found, victim: str, folder: str) -> Non
     image = await _set_aside(cluster, one, victim, folder, about)
     say(f"what {victim} had is in {image} on {victim}")
     say(f"  to look into it there: mount -o loop {image} /mnt")
+    origin = {"group": one.group, "name": one.name, "device": one.spec.device, "image": image}
+    try:
+        say(f"the image is quarantine entry {(await ask(cluster, victim, 'quarantine', about, **origin))['id']}")
+    except Refused as error:  # A node of an earlier release has no quarantine. The image is safe all the same.
+        say(f"the image is not listed in the quarantine: {error}")
     await ask(cluster, victim, "discard", about, resource=one.spec.drbd_resource)
     await connect(cluster, one, 3, 10)
 

@@ -87,7 +87,7 @@ def test_commands_are_those_of_the_contract_and_few_more() -> None:
     additions = (
         "new volume join invite leave member backup restore run import command-files top telemetry renew docs what-if "
         "stop start cancel logs support manager networks try directory module check health restart "
-        "site drill"
+        "site drill quarantine"
     )
     assert set(COMMANDS) == set(contract.split()) | set(additions.split())
 

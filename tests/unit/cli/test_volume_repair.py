@@ -66,10 +66,11 @@ def test_the_victims_data_are_in_an_image_before_they_are_replaced(hasys: Run, n
     half = {"done": 1 << 29, "size": 1 << 30, "image": ""}
     whole = {"done": 1 << 30, "size": 1 << 30, "image": "/var/lib/hasys/set-aside/data-1.img"}
     states = [state(), state("Primary"), state(connection="SyncTarget"), state("Primary", "SyncSource")]
-    found = nodes(state=states, set_aside=[half, whole], connect={"why": ""})
+    found = nodes(state=states, set_aside=[half, whole], quarantine={"id": "q1"}, connect={"why": ""})
     result = hasys("volume", "resolve", "data", "--victim", "n1")
     assert result.exit_code == 0, result.output
-    assert steps(found)[:4] == ["let_go n1", "set_aside n1", "set_aside n1", "discard n1"]
+    assert steps(found)[:5] == ["let_go n1", "set_aside n1", "set_aside n1", "quarantine n1", "discard n1"]
+    assert "quarantine entry q1" in result.output
     assert "what n1 had is in /var/lib/hasys/set-aside/data-1.img on n1" in result.output
 
 

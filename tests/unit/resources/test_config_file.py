@@ -11,6 +11,7 @@ import pytest
 from anyio import to_thread
 
 from hasys.model.errors import Unavailable
+from hasys.quarantine import Quarantine
 from hasys.resources import scripts
 from hasys.resources.cgroup import Cgroup
 from hasys.resources.config_file import ConfigFile
@@ -56,7 +57,7 @@ class Store:
         home = Home(place, Cgroup(self.folder), Cgroup(self.folder), Records(self.folder / "r"), Outputs(self.folder))
         resource = pb.ConfigFile()
         resource.CopyFrom(self.object)
-        return ConfigFile(around, resource, home, self.save)
+        return ConfigFile(around, resource, home, self.save, Quarantine(self.folder / "quarantine"))
 
     async def run(self, epoch: int = 1) -> ConfigFile:
         """One that has settled."""
@@ -101,6 +102,8 @@ async def test_a_file_that_hasys_wrote_is_replaced_and_an_edited_one_is_kept_bes
     assert store.path.read_text() == "b\n"
     assert store.kept() == {f"my.cnf{OLD}": "edited while the group was elsewhere\n"}
     assert store.told == ["ConfigFileReplaced"]
+    (entry,) = Quarantine(store.folder / "quarantine").entries()
+    assert (entry.location.name, entry.origin.path) == (f"my.cnf{OLD}", str(store.path))
 
 
 async def test_an_edit_where_the_group_runs_changes_the_text_for_all(store: Store) -> None:

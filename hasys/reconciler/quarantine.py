@@ -1,0 +1,66 @@
+"""Raises a ``DataQuarantined`` event for each new entry of this node's quarantine."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+
+import anyio
+from anyio import to_thread
+
+from hasys.api.schema.kinds import Ref
+from hasys.model import events
+from hasys.model.errors import HasysError
+from hasys.quarantine import Entry, Quarantine
+from hasys.reconciler.cluster import Report
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+POLL_INTERVAL = 2.0
+"""Seconds between two reads of the index. Directory workers and commands add entries too, so the agent polls."""
+
+
+class QuarantineReporter:
+    """Marks an entry as reported only after the store has accepted the event, so that a crash cannot hide one."""
+
+    def __init__(self, node: str, quarantine: Quarantine, report: Callable[[Report], Awaitable[Sequence[str]]]) -> None:
+        self._node = node
+        self._quarantine = quarantine
+        self._report = report
+        self._reported: set[str] = set()
+        """Prevents repeated events while a full disk keeps the mark from being written."""
+
+    async def run(self) -> None:
+        """Report new entries until cancelled."""
+        while True:
+            await anyio.sleep(POLL_INTERVAL)
+            try:
+                await self.report_new_entries()
+            except (HasysError, OSError) as error:
+                log.info("quarantined data is not reported yet: %s", error)
+
+    async def report_new_entries(self) -> None:
+        """Send one event for each entry that has none. Raises ``HasysError`` and ``OSError``."""
+        entries = await to_thread.run_sync(self._quarantine.unreported, abandon_on_cancel=True)
+        if new := [entry for entry in entries if entry.id not in self._reported]:
+            await self._report(Report(events=tuple(map(self._event, new))))
+            self._reported.update(entry.id for entry in new)
+        for entry in entries:
+            await to_thread.run_sync(self._quarantine.mark_reported, entry, abandon_on_cancel=True)
+
+    def _event(self, entry: Entry) -> pb.Event:
+        origin, reason = entry.origin, events.reason("DataQuarantined")
+        message = events.text(
+            reason.name, resource=origin.resource, node=self._node, entry=entry.id, path=entry.location,
+            cause=origin.reason,
+        )  # fmt: skip
+        return pb.Event(
+            type=reason.grade.value,
+            reason=reason.name,
+            message=message,
+            actor=f"agent/{self._node}",
+            node=self._node,
+            regarding=Ref(origin.kind, origin.group, origin.resource).key(),
+            cause=origin.reason,
+        )

@@ -1,0 +1,74 @@
+"""``hasys quarantine``, and the commands that must not remove its index."""
+
+from __future__ import annotations
+
+import json
+import shutil
+
+import pytest
+
+from hasys.cli.doctor import _quarantined
+from hasys.cli.machine import WARN
+from hasys.config import CONFIG_VARIABLE
+from hasys.config.reading import load
+from hasys.quarantine import Origin, Quarantine
+
+
+@pytest.fixture
+def entry(folders, tmp_path, monkeypatch):
+    monkeypatch.setenv(CONFIG_VARIABLE, str(folders / "n1" / "node.yaml"))
+    data = tmp_path / "orders"
+    (data / "2026").mkdir(parents=True)
+    (data / "2026" / "송장.txt").write_text("invoice")
+    (data / "bell\a[red]").write_text("")
+    origin = Origin("ReplicatedDirectory", "shop", "files", "/srv/shop", "only this replica had these files")
+    return Quarantine(load(folders / "n1").quarantine_index).move(origin, {"orders": data}, tmp_path / "kept")
+
+
+def test_list_shows_the_entries_of_the_chosen_node_only(hasys, entry, folders):
+    (listed,) = json.loads(hasys("quarantine", "list", "-o", "json").stdout)
+    assert (listed["id"], listed["state"], listed["group"]) == (entry.id, "Complete", "shop")
+    assert (listed["location"], listed["bytes"] > 0) == (str(entry.location), True)
+    assert "shop/files" in hasys("quarantine", "list").stdout
+    assert json.loads(hasys("quarantine", "list", "-o", "json", "--config", folders / "n2").stdout) == []
+
+
+def test_inspect_lists_files_and_escapes_control_characters(hasys, entry):
+    shown = hasys("quarantine", "inspect", entry.id).stdout
+    assert ("orders/2026/송장.txt" in shown, "bell\\x07[red]" in shown, "/srv/shop" in shown) == (True, True, True)
+    limited = json.loads(hasys("quarantine", "inspect", entry.id, "--limit", 1, "-o", "json").stdout)
+    assert ([one["bytes"] for one in limited["files"]], limited["moreFiles"]) == ([7], True)
+
+
+def test_export_copies_the_data_and_overwrites_nothing(hasys, entry, tmp_path):
+    assert hasys("quarantine", "export", entry.id, tmp_path / "out").exit_code == 0
+    exported = tmp_path / "out" / "orders" / "2026" / "송장.txt"
+    assert exported.read_text() == "invoice"
+    exported.write_text("corrected")
+    assert hasys("quarantine", "export", entry.id, tmp_path / "out").exit_code == 1
+    assert (exported.read_text(), entry.location.exists()) == ("corrected", True)
+
+
+def test_delete_needs_a_confirmation_and_valid_ids(hasys, entry):
+    assert hasys("quarantine", "delete", entry.id, text="n\n").exit_code == 1
+    assert hasys("quarantine", "delete", "--yes", entry.id, "../typo").exit_code == 1
+    assert entry.location.exists()
+    assert hasys("quarantine", "delete", entry.id, text="y\n").exit_code == 0
+    assert (entry.location.exists(), json.loads(hasys("quarantine", "list", "-o", "json").stdout)) == (False, [])
+
+
+def test_data_that_was_removed_by_hand_is_shown_as_missing(hasys, entry, tmp_path):
+    shutil.rmtree(entry.location)
+    assert json.loads(hasys("quarantine", "inspect", entry.id, "-o", "json").stdout)["state"] == "Missing"
+    assert hasys("quarantine", "export", entry.id, tmp_path / "out").exit_code == 1
+    assert hasys("quarantine", "delete", "--yes", entry.id).exit_code == 0
+
+
+def test_a_node_with_quarantined_data_does_not_leave(hasys, entry, folders):
+    result = hasys("leave", "--yes", "--config", folders / "n1")
+    assert (result.exit_code, entry.id in result.stderr, (folders / "n1").exists()) == (1, True, True)
+
+
+def test_the_doctor_reminds_of_entries(entry, folders):
+    assert [finding.state for finding in _quarantined(load(folders / "n1"))] == [WARN]
+    assert list(_quarantined(load(folders / "n2"))) == []

@@ -1,0 +1,177 @@
+"""The quarantine keeps data whole through crashes, full disks and damaged records."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from hasys import quarantine as module
+from hasys.model.errors import NotFound, Unavailable
+from hasys.quarantine import NoSpace, Origin, Quarantine, disk_usage
+from hasys.reconciler.quarantine import QuarantineReporter
+
+ORIGIN = Origin("PostgreSQL", "shop", "db", "/srv/db", "its timeline diverged")
+
+
+@pytest.fixture
+def quarantine(tmp_path):
+    return Quarantine(tmp_path / "index")
+
+
+@pytest.fixture
+def data(tmp_path):
+    directory = tmp_path / "data"
+    (directory / "base").mkdir(parents=True)
+    (directory / "base" / "table").write_text("rows")
+    (directory / "wal").write_text("commits")
+    return directory
+
+
+def contents(directory):
+    return {str(path.relative_to(directory)): path.read_text() for path in directory.rglob("*") if path.is_file()}
+
+
+def children(directory):
+    return {f"data/{path.name}": path for path in sorted(directory.iterdir())}
+
+
+def fill_the_disk(monkeypatch):
+    monkeypatch.setattr(shutil, "disk_usage", lambda path: shutil._ntuple_diskusage(1 << 30, 1 << 30, 0))
+
+
+def test_moved_data_is_listed_and_leaves_its_directory_empty(quarantine, data, tmp_path):
+    entry = quarantine.move(ORIGIN, children(data), tmp_path / "kept")
+    assert contents(entry.location) == {"data/base/table": "rows", "data/wal": "commits"}
+    assert (list(data.iterdir()), entry.complete) == ([], True)
+    assert Quarantine(tmp_path / "index").entries() == [entry]
+
+
+def test_a_move_that_a_crash_interrupted_continues_in_the_same_entry(quarantine, data, tmp_path, monkeypatch):
+    rename = Path.rename
+
+    def crash_at_the_second(path, target):
+        if path.name == "wal":
+            raise KeyboardInterrupt
+        return rename(path, target)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "rename", crash_at_the_second)
+        with pytest.raises(KeyboardInterrupt):
+            quarantine.move(ORIGIN, children(data), tmp_path / "kept")
+    (interrupted,) = quarantine.entries()
+    assert (interrupted.complete, quarantine.unreported()) == (False, [])
+    entry = quarantine.move(ORIGIN, children(data), tmp_path / "kept")
+    assert [one.id for one in quarantine.entries()] == [interrupted.id]
+    assert contents(entry.location) == {"data/base/table": "rows", "data/wal": "commits"}
+
+
+def test_a_resumed_entry_never_overwrites_what_it_holds(quarantine, data, tmp_path):
+    (quarantine.begin(ORIGIN, tmp_path / "kept").location / "wal").write_text("earlier commits")
+    entry = quarantine.move(ORIGIN, {"wal": data / "wal"}, tmp_path / "kept")
+    assert contents(entry.location) == {"wal": "earlier commits", "wal.1": "commits"}
+
+
+def test_a_move_to_another_file_system_copies_before_it_removes(quarantine, data, tmp_path, monkeypatch):
+    rename = Path.rename
+
+    def across(path, target):
+        if path.is_relative_to(data):
+            raise OSError(errno.EXDEV, "Invalid cross-device link")
+        return rename(path, target)
+
+    monkeypatch.setattr(Path, "rename", across)
+    entry = quarantine.move(ORIGIN, children(data), tmp_path / "kept")
+    assert (contents(entry.location), contents(data)) == ({"data/base/table": "rows", "data/wal": "commits"}, {})
+
+
+def test_a_copy_keeps_modes_links_and_holes(quarantine, data, tmp_path):
+    (data / "wal").chmod(0o640)
+    (data / "link").symlink_to("nowhere")
+    os.link(data / "wal", data / "second-name")
+    with (data / "sparse").open("wb") as file:
+        file.truncate(1 << 30)
+    kept = quarantine.copy(ORIGIN, {"data": data}, tmp_path / "kept").location / "data"
+    assert ((kept / "wal").stat().st_mode & 0o777, (kept / "wal").stat().st_nlink) == (0o640, 2)
+    assert os.readlink(kept / "link") == "nowhere"
+    assert ((kept / "sparse").stat().st_size, disk_usage(kept) < 1 << 20) == (1 << 30, True)
+    assert (data / "wal").read_text() == "commits"
+
+
+def test_without_space_a_copy_is_refused_before_anything_changes(quarantine, data, tmp_path, monkeypatch):
+    fill_the_disk(monkeypatch)
+    with pytest.raises(NoSpace, match="hasys quarantine delete"):
+        quarantine.copy(ORIGIN, {"data": data}, tmp_path / "kept")
+    assert (quarantine.entries(), (tmp_path / "kept").exists()) == ([], False)
+
+
+def test_a_rename_needs_no_space(quarantine, data, tmp_path, monkeypatch):
+    fill_the_disk(monkeypatch)
+    assert quarantine.move(ORIGIN, children(data), tmp_path / "kept").complete
+
+
+def test_a_failed_copy_leaves_no_part_that_looks_whole(quarantine, data, tmp_path, monkeypatch):
+    def fail(path):
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(module, "_sync_file_system", fail)
+    with pytest.raises(OSError, match="Input/output error"):
+        quarantine.copy(ORIGIN, {"data": data}, tmp_path / "kept")
+    (entry,) = quarantine.entries()
+    assert (entry.complete, contents(entry.location)) == (False, {})
+
+
+def test_a_location_is_registered_once(quarantine, data):
+    assert quarantine.register(ORIGIN, data) == quarantine.register(ORIGIN, data)
+    assert len(quarantine.entries()) == 1
+
+
+def test_delete_removes_one_entry_and_does_not_follow_links(quarantine, data, tmp_path):
+    (tmp_path / "link").symlink_to(data)
+    kept = quarantine.copy(ORIGIN, {"wal": data / "wal"}, tmp_path / "kept")
+    doomed = quarantine.move(ORIGIN, {"link": tmp_path / "link"}, tmp_path / "kept")
+    quarantine.delete(doomed)
+    assert (quarantine.entries(), doomed.location.exists(), len(contents(data))) == ([kept], False, 2)
+    with pytest.raises(NotFound):
+        quarantine.get(doomed.id)
+
+
+@pytest.mark.parametrize("text", ["", "[]", "{}", '{"origin": 1}', "\udcff"])
+def test_a_damaged_record_is_named_and_hides_no_other(quarantine, data, tmp_path, text):
+    entry = quarantine.register(ORIGIN, data)
+    (tmp_path / "index" / "bad.json").write_text(text, errors="surrogateescape")
+    assert (quarantine.entries(), quarantine.damaged()) == ([entry], [tmp_path / "index" / "bad.json"])
+
+
+def test_the_first_record_format_stays_readable_and_later_fields_are_ignored(quarantine, tmp_path):
+    origin = {"kind": "PostgreSQL", "group": "shop", "resource": "db", "path": "/srv/db", "reason": ORIGIN.reason}
+    record = {"id": "x", "created": 1.5, "origin": origin, "location": "/srv/x", "complete": True, "covered_by": ""}
+    (tmp_path / "index").mkdir()
+    (tmp_path / "index" / "x.json").write_text(json.dumps({**record, "later": 1}))
+    assert quarantine.entries() == [module.Entry("x", 1.5, ORIGIN, Path("/srv/x"), True)]
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+async def test_each_entry_raises_one_event_also_across_store_outages_and_agent_restarts(quarantine, data):
+    accepted, outages = [], [Unavailable("no leader")]
+
+    async def report(sent):
+        if outages:
+            raise outages.pop()
+        accepted.extend(sent.events)
+        return []
+
+    entry = quarantine.register(ORIGIN, data)
+    with pytest.raises(Unavailable):
+        await QuarantineReporter("n1", quarantine, report).report_new_entries()
+    for _ in range(2):
+        await QuarantineReporter("n1", quarantine, report).report_new_entries()
+    (event,) = accepted
+    assert (event.reason, event.type, event.regarding.group) == ("DataQuarantined", "Warning", "shop")
+    assert entry.id in event.message
+    assert str(data) in event.message
