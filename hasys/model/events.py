@@ -118,6 +118,8 @@ _ROWS = (
     Reason("CommitUnconfirmed", W, "{resource} on {node} shows commits that only it has: {cause}"),
     Reason("CommitsGivenUp", C, "{group} goes on with the copy on {node}: {cause}"),
     Reason("CommitsDropped", W, "{resource} on {node} dropped its last commits: {cause}"),
+    Reason("SlotsLost", W, "{resource} on {node} lost replication slots: {cause}"),
+    Reason("SlotsRecreated", W, "{resource} on {node} recreated physical replication slots: {cause}"),
     Reason("ForeignStart", W, "{resource} ran on {node} without its group: {cause}"),
     Reason("MountUsersKilled", W, "{resource} was unmounted by force on {node}: {cause}"),
     Reason("CannotLetGo", W, "{resource} could not leave {node}: {cause}"),
