@@ -1303,6 +1303,7 @@ class ClusterView(_message.Message):
     RIVAL_FIELD_NUMBER: _builtins.int
     HEIR_FIELD_NUMBER: _builtins.int
     BEHIND_FIELD_NUMBER: _builtins.int
+    MEMBER_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     leader: _builtins.str
     term: _builtins.int
@@ -1321,6 +1322,8 @@ class ClusterView(_message.Message):
     """a member of another site, with which all is to go on; nothing is decided here"""
     behind: _builtins.int
     """not 0: members that served at another site follow this one only after a move, to here too"""
+    member: _builtins.str
+    """without a majority: the member that answers, if GroupView.held_by is complete for it; else empty"""
     @_builtins.property
     def failover_bound(self) -> _duration_pb2.Duration: ...
     @_builtins.property
@@ -1352,10 +1355,11 @@ class ClusterView(_message.Message):
         rival: _builtins.str = ...,
         heir: _builtins.str = ...,
         behind: _builtins.int = ...,
+        member: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "failover_bound", b"failover_bound", "silent", b"silent", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "commits", b"commits", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "leader", b"leader", "name", b"name", "policy", b"policy", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "commits", b"commits", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "leader", b"leader", "member", b"member", "name", b"name", "policy", b"policy", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1678,6 +1682,8 @@ class GroupView(_message.Message):
     DRILL_FIELD_NUMBER: _builtins.int
     DRILL_OVERDUE_FIELD_NUMBER: _builtins.int
     SEATS_FIELD_NUMBER: _builtins.int
+    HELD_BY_FIELD_NUMBER: _builtins.int
+    FORCED_FIELD_NUMBER: _builtins.int
     ROLE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     mode: _builtins.str
@@ -1694,6 +1700,10 @@ class GroupView(_message.Message):
     """an operator stopped it; reason says who, and why"""
     drill_overdue: _builtins.bool
     """by its schedule there should have been two since"""
+    held_by: _builtins.str
+    """without a majority: the member that answers, if its guard permits the group to run there"""
+    forced: _builtins.bool
+    """with held_by: an operator forced it; false: a two-node policy or a remaining lease permits it"""
     role: _builtins.str
     """what the person who asks is here: Viewer | Operator | Editor | Administrator; absent with an administrator's certificate"""
     @_builtins.property
@@ -1763,11 +1773,13 @@ class GroupView(_message.Message):
         drill: _objects_pb2.DrillReport | None = ...,
         drill_overdue: _builtins.bool = ...,
         seats: _abc.Iterable[Global___SeatView] | None = ...,
+        held_by: _builtins.str = ...,
+        forced: _builtins.bool = ...,
         role: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover_bound", b"failover_bound", "paused_until", b"paused_until", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "alone", b"alone", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "hindered", b"hindered", "labels", b"labels", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "alone", b"alone", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "hindered", b"hindered", "labels", b"labels", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2830,19 +2842,27 @@ class MoveSiteRequest(_message.Message):
 
     TO_FIELD_NUMBER: _builtins.int
     CHECK_FIELD_NUMBER: _builtins.int
+    PLAN_FIELD_NUMBER: _builtins.int
+    PREPARE_FIELD_NUMBER: _builtins.int
     to: _builtins.str
     """the member that leads there from then on"""
     check: _builtins.bool
     """only say what is in the way: whether groups run does not matter yet"""
+    plan: _builtins.bool
+    """with check: a replica that `prepare` can bring in sync is not reported as an obstacle"""
+    prepare: _builtins.bool
+    """with check: bring the replicas there in sync; repeat until nothing waits, then stop the groups within 15 s"""
     def __init__(
         self,
         *,
         to: _builtins.str = ...,
         check: _builtins.bool = ...,
+        plan: _builtins.bool = ...,
+        prepare: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["check", b"check", "to", b"to"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["check", b"check", "plan", b"plan", "prepare", b"prepare", "to", b"to"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2852,19 +2872,45 @@ Global___MoveSiteRequest: _TypeAlias = MoveSiteRequest  # noqa: Y015
 class MoveSiteResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class DestinationsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     WAITS_FIELD_NUMBER: _builtins.int
+    DESTINATIONS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def waits(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """what it waits for; empty: it is done"""
+
+    @_builtins.property
+    def destinations(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """with check: group -> the node at that site on which it can start"""
 
     def __init__(
         self,
         *,
         waits: _abc.Iterable[_builtins.str] | None = ...,
+        destinations: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["destinations", b"destinations", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -765,6 +765,8 @@ class GroupStatus(_message.Message):
     WAITS_FIELD_NUMBER: _builtins.int
     STUCK_FIELD_NUMBER: _builtins.int
     DRILL_FIELD_NUMBER: _builtins.int
+    DESTINATION_FIELD_NUMBER: _builtins.int
+    DESTINATION_UNTIL_FIELD_NUMBER: _builtins.int
     phase: _builtins.str
     """contract: Stopped | Starting | Running | Degraded | Stopping | FailingOver | Failed | Blocked"""
     reason: _builtins.str
@@ -780,6 +782,10 @@ class GroupStatus(_message.Message):
     """which groups of spec.needs do not run: nothing of it begins before them, what runs goes on"""
     stuck: _builtins.bool
     """one of them does not come by itself, or not soon: so what runs stays where it is"""
+    destination: _builtins.str
+    """the node to which a planned move is about to go: its replicas are brought in sync first"""
+    destination_until: _builtins.int
+    """when the destination expires, in seconds since 1970"""
     @_builtins.property
     def assignment(self) -> Global___Assignment: ...
     @_builtins.property
@@ -830,10 +836,12 @@ class GroupStatus(_message.Message):
         waits: _builtins.str = ...,
         stuck: _builtins.bool = ...,
         drill: Global___DrillReport | None = ...,
+        destination: _builtins.str = ...,
+        destination_until: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "directories", b"directories", "drill", b"drill", "farm", b"farm", "paused_until", b"paused_until", "phase_since", b"phase_since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alone", b"alone", "assignment", b"assignment", "copies", b"copies", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alone", b"alone", "assignment", b"assignment", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2249,6 +2257,8 @@ class CopyNotes(_message.Message):
     JOINING_FIELD_NUMBER: _builtins.int
     LINE_FIELD_NUMBER: _builtins.int
     SINCE_FIELD_NUMBER: _builtins.int
+    MODIFIED_FIELD_NUMBER: _builtins.int
+    RELEASED_FIELD_NUMBER: _builtins.int
     identity: _builtins.str
     floor: _builtins.int
     """it serves no writer that knows an older generation"""
@@ -2258,6 +2268,10 @@ class CopyNotes(_message.Message):
     """of the history that it is a part of"""
     since: _builtins.int
     """the set was decided without the store, from the record of this generation on"""
+    modified: _builtins.bool
+    """the files changed outside hasys: not promoted until a resync or an operator's decision"""
+    released: _builtins.bool
+    """the group was deleted or the node left it, so the directories were ordinary ones since"""
     @_builtins.property
     def copies(self) -> Global___CopySet:
         """as this copy last heard it"""
@@ -2271,10 +2285,12 @@ class CopyNotes(_message.Message):
         joining: _builtins.bool = ...,
         line: _builtins.str = ...,
         since: _builtins.int = ...,
+        modified: _builtins.bool = ...,
+        released: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["copies", b"copies"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["copies", b"copies", "floor", b"floor", "identity", b"identity", "joining", b"joining", "line", b"line", "since", b"since"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copies", b"copies", "floor", b"floor", "identity", b"identity", "joining", b"joining", "line", b"line", "modified", b"modified", "released", b"released", "since", b"since"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
