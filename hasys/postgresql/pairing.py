@@ -115,6 +115,8 @@ class Pairing:
         peers = self._peers()
         nodes, far = [peer.name for peer in peers], {peer.name for peer in peers if peer.far}
         near = candidates(view.standbys, tuple(self._written), now, nodes, far)
+        destination = next((peer.name for peer in peers if peer.destination), "")
+        near.sort(key=lambda name: name != destination)
         if self.partner:
             self._tell_who_gave_up(view)
             self._silence = silence(self._silence, bool(view.waiting), view.flushed(self.partner), now)
@@ -123,7 +125,9 @@ class Pairing:
                 await self._part("its copy must be made anew", others)
             elif self.partner not in nodes:
                 await self._part("its node has left the group", others)
-            elif self.partner in far and others and others[0] not in far:
+            elif destination in others and now >= self._not_before:
+                await self._part(f"a planned move goes to {destination}", others)
+            elif self.partner in far and self.partner != destination and others and others[0] not in far:
                 await self._part(f"{others[0]} is back, at the site of the primary", others)
             elif self._silence is not None and self._silence.lasts(now) and (others or self._alone):
                 await self._part("commits wait, and it confirms nothing", others)

@@ -38,6 +38,8 @@ class Peer:
     """Its address, where its copy listens at the same port as here; several have commas between them."""
     far: bool = False
     """At another site, where the group goes by an operator's word alone: the partner only if there is no other."""
+    destination: bool = False
+    """A planned move is about to go to this node, so its replica becomes the synchronous standby."""
 
 
 class State(StrEnum):

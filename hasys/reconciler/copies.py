@@ -134,7 +134,10 @@ class Kept(Ledger):
         node, here = self._around.cache.nodes.get(name), self._around.node
         if node is None or name == here:
             return None
-        return Peer(name, ",".join(node.spec.addresses), name in far_nodes(here, self._around.cache, self.ref.group))
+        far = name in far_nodes(here, self._around.cache, self.ref.group)
+        group = self._around.cache.groups.get(self.ref.group)
+        destination = group is not None and group.status.destination == name
+        return Peer(name, ",".join(node.spec.addresses), far, destination)
 
     # ------------------------------------------------------------ who has it
     def follow(self) -> None:
