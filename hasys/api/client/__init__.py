@@ -251,10 +251,17 @@ class Client(Servers):
         path = "/hasys.v1.Maintenance/YieldSite"
         return await self.call(path, request, api_pb2.YieldSiteResponse, timeout, changes=True)
 
-    async def move_site(self, to: str, *, check: bool = False, timeout: float = TIMEOUT) -> api_pb2.MoveSiteResponse:
-        """Let everything go on at the site of this member; ``check``: only ask what is in the way. Raises ``Refused``
-        when it cannot lead there."""
-        request, path = api_pb2.MoveSiteRequest(to=to, check=check), "/hasys.v1.Maintenance/MoveSite"
+    async def move_site(
+        self, to: str, *, check: bool = False, plan: bool = False, prepare: bool = False, timeout: float = TIMEOUT
+    ) -> api_pb2.MoveSiteResponse:
+        """Move everything to the site of this member. Raises ``Refused`` when the member cannot lead there.
+
+        ``check`` only reports the obstacles. ``plan`` reports those that would remain after ``prepare``. ``prepare``
+        brings the replicas at that site in sync while the groups run; repeat it until nothing waits, then stop them.
+        """
+        check = check or plan or prepare
+        request = api_pb2.MoveSiteRequest(to=to, check=check, plan=plan, prepare=prepare)
+        path = "/hasys.v1.Maintenance/MoveSite"
         return await self.call(path, request, api_pb2.MoveSiteResponse, timeout, changes=not check)
 
     async def add_member(
