@@ -114,6 +114,7 @@ _ROWS = (
     Reason("PartnerDropped", W, "{resource} on {node}: {cause}"),
     Reason("CopyOutdated", W, "{resource}: {cause}"),
     Reason("FilesSetAside", W, "{resource}: {node} had files of its own, and keeps them in {cause}"),
+    Reason("ReplicaModified", W, "{group}: the replica on {node} was modified outside hasys: {cause}"),
     Reason("DataQuarantined", W, "{resource} on {node} has quarantine entry {entry} in {path}: {cause}"),
     Reason("CommitUnconfirmed", W, "{resource} on {node} shows commits that only it has: {cause}"),
     Reason("CommitsGivenUp", C, "{group} goes on with the copy on {node}: {cause}"),
