@@ -60,20 +60,22 @@ async def look(resource: str, device: str, run: Run, kernel: Kernel) -> Volume:
     if drbd.major_version(text) < 9:
         volume = drbd.from_proc(text, minor, _size(kernel.blocks / f"{kernel.major}:{minor}" / "size"))
     else:
-        volume = drbd.from_json(await _status(resource, run, kernel), resource, minor)
+        volume = drbd.from_json(await _drbdsetup(run, kernel, "status", resource, "--json"), resource, minor)
+        if volume is not None and any(peer.whole for peer in volume.peers):  # Otherwise no protocol matters.
+            volume = drbd.with_protocols(volume, await _drbdsetup(run, kernel, "show", resource))
     if volume is None:
         raise down
     return volume
 
 
-async def _status(resource: str, run: Run, kernel: Kernel) -> str:
-    code, said = await run((kernel.program("drbdsetup"), "status", resource, "--json"))
+async def _drbdsetup(run: Run, kernel: Kernel, command: str, resource: str, *options: str) -> str:
+    code, said = await run((kernel.program("drbdsetup"), command, resource, *options))
     if code == 0:
         return said
     last = next((line.strip() for line in reversed(said.splitlines()) if line.strip()), "")[:200]
     if "No such resource" in said:
         raise Down(f"{resource} is not up on this node: drbdadm up {resource}")
-    raise Unreadable(f"drbdsetup status {resource}: exit status {code}{': ' + last if last else ''}")
+    raise Unreadable(f"drbdsetup {command} {resource}: exit status {code}{': ' + last if last else ''}")
 
 
 def _size(file: Path) -> int:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from hasys.model.errors import HasysError
@@ -28,8 +28,14 @@ _APART = frozenset((
 _VERSION = re.compile(r"^version: ([0-9]{1,3})\.", re.ASCII | re.MULTILINE)
 _MINOR = re.compile(r"^ *([0-9]{1,7}): cs:(.*)$", re.ASCII | re.MULTILINE)
 _STATES = re.compile(
-    r"([A-Za-z]{1,32}) ro:([A-Za-z]{1,32})/([A-Za-z]{1,32}) ds:([A-Za-z]{1,32})/([A-Za-z]{1,32}) ([ABC]?)", re.ASCII
+    r"([A-Za-z]{1,32}) ro:([A-Za-z]{1,32})/([A-Za-z]{1,32}) ds:([A-Za-z]{1,32})/([A-Za-z]{1,32})"
+    r" ([ABC]?) *(s?)",
+    re.ASCII,
 )
+_PEER_NAME = re.compile(r'^\s*_name\s+"?([^";\n]*)"?;', re.ASCII | re.MULTILINE)
+_PROTOCOL = re.compile(r"^\s*protocol\s+([ABC]);", re.ASCII | re.MULTILINE)
+_NO_QUORUM = "writes are blocked because DRBD has no quorum"
+_SUSPENDED = "writes are blocked because DRBD has suspended I/O"
 _AMOUNT = re.compile(r" oos:([0-9]{1,16})\b", re.ASCII)
 _FINISH = re.compile(r"\tfinish: ([0-9]{1,9}):([0-9]{2}):([0-9]{2}) ", re.ASCII)
 _WORD = re.compile(r"[A-Za-z]{1,32}", re.ASCII)
@@ -58,7 +64,7 @@ class Peer:
     client: bool = False
     """It has no disk on purpose: DRBD 9 uses it, or asks it as the third vote. It never has a copy."""
     protocol: str = "C"
-    """A and B confirm a write before the other disk has it. DRBD 9 does not say it with the rest."""
+    """A and B confirm a write before the other disk has it. For DRBD 9 see :func:`with_protocols`."""
     left: int | None = field(default=None, compare=False)
     """Seconds until the copies are the same, or compared, as DRBD estimates them. None: nothing goes on."""
 
@@ -85,6 +91,8 @@ class Volume:
     size: int
     """KiB; 0: unknown."""
     peers: tuple[Peer, ...]
+    blocked: str = ""
+    """Why writes currently hang or fail although the disk is healthy; empty if they do not."""
 
     @property
     def primary(self) -> bool:
@@ -120,7 +128,9 @@ class Volume:
 
     def trouble(self) -> str:
         """What keeps the copies from being the same, without running figures; "" nothing."""
-        found = [] if self.disk == UP_TO_DATE else [f"the local disk is {self.disk}"]
+        found = [self.blocked] if self.blocked else []
+        if self.disk != UP_TO_DATE:
+            found.append(f"the local disk is {self.disk}")
         for peer in self.copies:
             if peer.state == STAND_ALONE:
                 found.append(_split(peer))
@@ -160,12 +170,12 @@ def from_proc(text: str, minor: int, size: int) -> Volume | None:
         amount = _AMOUNT.search(text, found.end(), end)
         if states is None or amount is None:
             raise Unreadable(f"/proc/drbd says of minor {minor} what is not understood")
-        connection, role, peer_role, disk, peer_disk, protocol = states.groups()
+        connection, role, peer_role, disk, peer_disk, protocol, suspended = states.groups()
         out_of_sync = min(int(amount[1]), _MOST)
         finish = _FINISH.search(text, found.end(), end)
         left = sum(int(n) * unit for n, unit in zip(finish.groups(), (3600, 60, 1), strict=True)) if finish else None
         peer = Peer("", connection, peer_role, peer_disk, out_of_sync, protocol=protocol or "C", left=left)
-        return Volume(role, disk, size, (peer,))
+        return Volume(role, disk, size, (peer,), _SUSPENDED if suspended else "")
     return None
 
 
@@ -183,9 +193,24 @@ def from_json(text: str, resource: str, minor: int) -> Volume | None:
             return None
         volume = _number(device, "volume")
         peers = tuple(_peer(c, p) for c in _list(one["connections"]) for p in _of_volume(c, volume))
-        return Volume(_word(one, "role"), _word(device, "disk-state"), _number(device, "size", 0), peers)
+        blocked = _NO_QUORUM if device.get("quorum") is False else _SUSPENDED if one.get("suspended") is True else ""
+        return Volume(_word(one, "role"), _word(device, "disk-state"), _number(device, "size", 0), peers, blocked)
     except (KeyError, TypeError, ValueError):
         raise Unreadable(f"drbdsetup status {resource}: not understood") from None
+
+
+def with_protocols(volume: Volume, shown: str) -> Volume:
+    """Return the volume with each peer's protocol, which DRBD 9 prints only in ``drbdsetup show RESOURCE``.
+
+    That output omits the default, protocol C. A peer that it does not list cannot be taken for synchronous.
+    """
+    protocols = {}
+    for connection in shown.split("connection {")[1:]:
+        if name := _PEER_NAME.search(connection):
+            protocol = _PROTOCOL.search(connection)
+            protocols[name[1]] = protocol[1] if protocol else "C"
+    peers = tuple(replace(peer, protocol=protocols.get(peer.name, "unknown")) for peer in volume.peers)
+    return replace(volume, peers=peers)
 
 
 def _of_volume(connection: Mapping[str, Any], volume: int) -> list[Mapping[str, Any]]:

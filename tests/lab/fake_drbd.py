@@ -51,6 +51,10 @@ connected = s["state"] not in ("StandAlone", "WFConnection", "Connecting")
 if name == "drbdsetup":
     if not s["up"]:
         fail(10, words[0] + ": No such resource")
+    if verb == "show":
+        option = "" if s["protocol"] == "C" else "protocol\\t\\t" + s["protocol"] + ";\\n"
+        print('resource "r0" {{\\n connection {{\\n net {{\\n' + option + '_name\\t\\t"n2";\\n}}\\n}}\\n}}')
+        sys.exit(0)
     peer = dict(volume=0)
     peer["replication-state"] = s["state"] if connected else "Off"
     peer["peer-disk-state"], peer["out-of-sync"] = s["peer_disk"], s["oos"]
@@ -117,7 +121,7 @@ class FakeDrbd:
         settled, self.searching = ("Connected", "WFConnection") if version == 8 else ("Established", "Connecting")
         start: dict[str, Any] = {
             "resource": self.resource, "minor": 0, "version": version, "device": device, "searching": self.searching,
-            "up": True, "held": False, "size": 65536, "oos": 0, "state": settled,
+            "up": True, "held": False, "size": 65536, "oos": 0, "state": settled, "protocol": "C",
             "role": "Secondary", "disk": "UpToDate", "peer_role": "Secondary", "peer_disk": "UpToDate",
         }  # fmt: skip
         text = PROGRAM.format(
@@ -147,7 +151,7 @@ class FakeDrbd:
     def calls(self) -> list[str]:
         """What drbdadm was told."""
         said = self._calls.read_text().splitlines() if self._calls.exists() else []
-        return [line for line in said if not line.startswith("status")]
+        return [line for line in said if not line.startswith(("status", "show"))]
 
     def adm(self, *words: str) -> tuple[int, str]:
         """Exit status of drbdadm, and what it said."""

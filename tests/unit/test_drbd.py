@@ -246,3 +246,43 @@ def test_a_copy_that_confirms_too_early_is_not_taken_for_whole(protocol: str) ->
     assert (early.peers[0].whole, late.peers[0].whole) == (False, True)
     assert early.trouble() == f"protocol {protocol}: the other node may lack the last writes"
     assert late.trouble() == ""
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize(("protocol", "complete"), [("A", False), ("B", False), ("C", True)])
+async def test_drbd_9_is_asked_for_its_protocol(tmp_path: Path, protocol: str, complete: bool) -> None:
+    fake = FakeDrbd(tmp_path / "drbd", 9)
+    fake.set(protocol=protocol)
+    (peer,) = (await Drbd(fake.kernel).look(fake.resource, fake.device)).peers
+    assert (peer.protocol, peer.whole) == (protocol, complete)
+
+
+def test_each_connection_of_drbd_9_has_its_own_protocol() -> None:
+    shown = """resource "r0" {
+        connection { _peer_node_id 1; net { _name "n2"; } }
+        connection { _peer_node_id 2; net { protocol A; shared-secret "protocol B;"; _name "dr1"; } }
+    }""".replace("; ", ";\n").replace("{ ", "{\n")
+    peers = tuple(Peer(name, "Established", "Secondary", "UpToDate", 0) for name in ("n2", "dr1", "unlisted"))
+    found = drbd.with_protocols(Volume("Primary", "UpToDate", 1, peers), shown)
+    assert [(peer.protocol, peer.whole) for peer in found.peers] == [("C", True), ("A", False), ("unknown", False)]
+
+
+@pytest.mark.parametrize(
+    ("resource", "device", "said"),
+    [
+        ({"suspended": True}, {"quorum": False}, "writes are blocked because DRBD has no quorum"),
+        ({"suspended": False}, {"quorum": False}, "writes are blocked because DRBD has no quorum"),
+        ({"suspended": True}, {"quorum": True}, "writes are blocked because DRBD has suspended I/O"),
+        ({"suspended": False}, {"quorum": True}, ""),
+    ],
+)  # fmt: skip
+def test_blocked_writes_of_drbd_9_are_reported(resource: dict[str, bool], device: dict[str, bool], said: str) -> None:
+    status = json.loads(told(Volume("Primary", "UpToDate", 1, ()), 0))
+    status[1].update(resource)
+    status[1]["devices"][1].update(device)
+    assert drbd.from_json(json.dumps(status), "r0", 0).trouble() == said
+
+
+def test_suspended_io_of_drbd_8_is_reported() -> None:
+    volume = drbd.from_proc(PROC.replace("DUnknown C r-----", "DUnknown C s-----"), 2, 0)
+    assert volume.trouble().startswith("writes are blocked because DRBD has suspended I/O; not connected")
