@@ -186,7 +186,8 @@ _STAY = (
     "network-online.target", "networking.service", "NetworkManager.service", "systemd-networkd.service",
     "remote-fs.target", "dbus.service", "drbd.service", "iscsid.service", "open-iscsi.service", "iscsi.service",
     "multipathd.service", "blk-availability.service", "libvirtd.service", "virtqemud.service", "libvirt-guests.service",
-    "virt-guest-shutdown.target", "sssd.service", "nslcd.service",
+    "virt-guest-shutdown.target", "sssd.service", "nslcd.service", "drbd-graceful-shutdown.service",
+    "drbd-graceful-disconnect.service", "drbd-graceful-down.service",
 )  # fmt: skip
 """What the groups of a node may need until they have gone, their stop commands and users too: at a shutdown systemd
 stops it after the node's unit. libvirt-guests would even save a virtual machine, to wake it up over newer data later.

@@ -190,6 +190,7 @@ def test_what_groups_need_stays_until_the_node_has_handed_them_over(folders: Pat
     whole = units(load(folders / "n1"))["hasys-demo-n1.service"]
     after = next(line for line in whole.splitlines() if line.startswith("After=")).split()
     needed = ["network-online.target", "networking.service", "remote-fs.target", "dbus.service", "drbd.service"]
+    needed += ["drbd-graceful-shutdown.service", "drbd-graceful-disconnect.service", "drbd-graceful-down.service"]
     assert {*needed, "libvirt-guests.service"} <= set(after), "it would save virtual machines that are to move"
 
 
