@@ -163,7 +163,8 @@ def cgroups() -> Finding:
     """Processes are stopped by cgroup, also stopped and forking ones."""
     found = cgroup.mount()  # the one that guard and agent use, should there be several
     if found is None:
-        mend = "boot with systemd.unified_cgroup_hierarchy=1, or: mount -t cgroup2 none /sys/fs/cgroup/unified"
+        # Mounting a hierarchy by hand would not help: a systemd on cgroup v1 puts no unit into it.
+        mend = "boot with the kernel option systemd.unified_cgroup_hierarchy=1"
         return Finding(BAD, "cgroup v2", "not mounted", mend)
     writable = os.access(found, os.W_OK)
     mend = "" if writable else "mount it read-write (containers: --privileged or --cgroupns=private)"
