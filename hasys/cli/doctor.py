@@ -101,9 +101,11 @@ def _node(config: NodeConfig) -> Iterable[Finding]:
     yield machine.certificate("node certificate", config.certificate)
     yield machine.certificate("authority", config.ca)
     if config.etcd is not None:
-        from hasys.cli.etcdcheck import asked
+        from hasys.cli.etcdcheck import asked, versions
 
         yield asked(config.etcd)
+        if (version := versions(config.etcd)) is not None:
+            yield version
     yield machine.addresses(config)
     yield machine.ports(config)
     copies = keeps_copies(config)

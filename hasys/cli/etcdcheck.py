@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 
 from hasys.cli.machine import BAD, GOOD, WARN, Finding
@@ -28,6 +29,31 @@ def asked(where: Etcd) -> Finding:
     if took > SLOW:
         return Finding(WARN, "etcd", f"answers within {took * 1000:.0f} ms", "give it a faster disk or network")
     return Finding(GOOD, "etcd", f"{len(found)} servers answer within {took * 1000:.0f} ms")
+
+
+def versions(where: Etcd) -> Finding | None:
+    """Warn of servers that stop the groups when etcd is full. Returns None if no server tells its version."""
+    found = asyncio.run(_versions(where))
+    if old := [version for version in found if refuses_reads_when_full(version)]:
+        advice = "upgrade to 3.4.20, 3.5.7 or later; older releases refuse reads when full, which stops all groups"
+        return Finding(WARN, "etcd version", ", ".join(old), advice)
+    return Finding(GOOD, "etcd version", ", ".join(found)) if found else None
+
+
+def refuses_reads_when_full(version: str) -> bool:
+    """Return whether this release charges read-only transactions against its quota (etcd's ``quota.go``)."""
+    numbers = tuple(map(int, re.findall(r"\d+", version)[:3]))
+    return numbers < (3, 4, 20) or (3, 5) <= numbers < (3, 5, 7)
+
+
+async def _versions(where: Etcd) -> list[str]:
+    etcd = client(where)
+    try:
+        asking = (etcd.version(place, timeout=PATIENCE) for place in etcd.places)
+        answers = await asyncio.gather(*asking, return_exceptions=True)
+    finally:
+        await etcd.close()
+    return sorted({answer for answer in answers if isinstance(answer, str)})
 
 
 async def _ask(where: Etcd) -> dict[str, float | str]:

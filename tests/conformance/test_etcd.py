@@ -8,14 +8,16 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from hasys.cli.etcdcheck import asked
+from hasys.cli.etcdcheck import asked, refuses_reads_when_full, versions
 from hasys.cli.machine import BAD
 from hasys.model.errors import Refused, Unavailable, Unknown
 from hasys.store.etcd import client as clients
 from hasys.store.etcd import snapshots, upkeep
+from hasys.store.etcd.appending import Appender
 from hasys.store.etcd.client import Etcd, Full, Tls
 from hasys.store.etcd.former import leave
 from hasys.store.etcd.keys import LogBroken, Names, claimed, delete, get, packed, request, unpacked
@@ -149,6 +151,55 @@ async def test_a_full_etcd_takes_nothing_and_costs_no_leader_its_authority(stage
     now = seat.engine.authority()
     assert now is not None
     assert now.term == before.term
+
+
+@pytest.mark.parametrize("is_applied", [True, False])
+async def test_a_full_etcd_is_asked_whether_it_applied_the_write_that_it_refused(
+    tmp_path: Path, is_applied: bool
+) -> None:
+    """etcd applies the transactions that it admitted before it noticed its quota, and answers them with an error."""
+    server, outcomes, checked = Server(tmp_path), [], asyncio.Event()
+    await server.start()
+    seen = server.seen_by("n1")
+    etcd = Etcd(seen.servers, Tls(seen.ca, seen.certificate, seen.key))
+
+    async def txn(sent: pb.TxnRequest, *, timeout: float) -> pb.TxnResponse:
+        if not sent.success:
+            answer = await etcd.txn(sent, timeout=TIMEOUT)
+            checked.set()
+            return answer
+        if is_applied:
+            await etcd.txn(sent, timeout=TIMEOUT)
+        raise Full("etcdserver: mvcc: database space exceeded")
+
+    log = SimpleNamespace(names=Names("/test/"), saved_at=0, txn=txn)
+    appender = Appender(log, SimpleNamespace(timing=waiting.PATIENT))
+    appender.propose(0.0, b"command", outcomes.append)
+    (entry,) = appender.take()
+    try:
+        writing = asyncio.create_task(appender.write(entry))
+        writing.add_done_callback(lambda _: checked.set())
+        await checked.wait()
+        if is_applied:
+            appender.applied(entry.name, ["done"])  # The watch brings the entry after the error.
+        await writing
+    finally:
+        await etcd.close()
+        await server.stop()
+    assert [type(outcome) for outcome in outcomes] == [str if is_applied else Full]
+
+
+@pytest.mark.parametrize(
+    ("version", "refuses"), [("3.4.16", True), ("3.4.20", False), ("3.5.0", True), ("3.5.7", False), ("3.6.0", False)]
+)
+def test_releases_that_refuse_reads_when_full_are_known(version: str, refuses: bool) -> None:
+    assert refuses_reads_when_full(version) is refuses
+
+
+async def test_the_doctor_reads_the_version_of_a_real_server(stage: EtcdStage) -> None:
+    finding = await asyncio.to_thread(versions, stage.server.seen_by("n1"))
+    assert finding is not None
+    assert finding.found.startswith("3.")
 
 
 def later(seat: Seat) -> float:

@@ -9,9 +9,10 @@ from dataclasses import dataclass, field
 
 from hasys.model.errors import HasysError, Unavailable, Unknown
 from hasys.store.etcd.client import Full
-from hasys.store.etcd.keys import PIECE, entry, packed
+from hasys.store.etcd.keys import PIECE, absence, entry, packed
 from hasys.store.etcd.leading import Leadership
 from hasys.store.etcd.log import PATIENCE, Log
+from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.port import Applied
 from hasys.store.raft.log import Failure
 from hasys.store.raft.proposals import Settle
@@ -80,9 +81,11 @@ class Appender:
                 for step in (*parts, whole):  # a server that is silent is soon left for another
                     answer = await self._log.txn(step, timeout=self._leadership.timing.leader_fallback)
             except HasysError as e:
+                if not unknown and isinstance(e, Full):
+                    await self._settle_at_quota(one, whole, e)
+                    return
                 if not unknown and not isinstance(e, Unknown):
-                    passes = isinstance(e, Unavailable) and not isinstance(e, Full)
-                    self._fail(one, Failure.NOT_ACCEPTED if passes else e)
+                    self._fail(one, Failure.NOT_ACCEPTED if isinstance(e, Unavailable) else e)
                     return
                 if unknown:
                     await asyncio.sleep(self._leadership.timing.heartbeat / 4)
@@ -91,6 +94,18 @@ class Appender:
                 if not (answer.succeeded or unknown):  # a snapshot came between
                     self._fail(one, Failure.NOT_ACCEPTED)
                 await one.settled.wait()
+
+    async def _settle_at_quota(self, one: Entry, write: pb.TxnRequest, full: Full) -> None:
+        """Report a refusal only if a read proves that the entry is absent. Otherwise wait for the log to bring it."""
+        try:
+            timeout = self._leadership.timing.leader_fallback
+            answer = await self._log.txn(absence(write), timeout=timeout)
+        except HasysError:
+            self._fail(one, Unknown(f"{full}: the change may have been made"))
+            return
+        if answer.succeeded:
+            self._fail(one, full)
+        await one.settled.wait()
 
     def _fail(self, one: Entry, why: Failure | HasysError) -> None:
         if self._open.pop(one.name, None) is not None:

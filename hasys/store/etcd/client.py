@@ -50,7 +50,11 @@ _NO_SPACE = "etcdserver: mvcc: database space exceeded"
 
 
 class Full(Unavailable):
-    """etcd has reached its quota: it takes no writes until an operator makes room."""
+    """etcd has reached its quota: it takes no writes until an operator makes room.
+
+    The write that crosses the quota gets this answer although etcd has applied it (``quotaApplierV3.Txn``). A caller
+    that reports the outcome of a write must read the key to learn it.
+    """
 
 
 class Compacted(Exception):
@@ -109,8 +113,8 @@ class Etcd:
         return {place: f"etcd at {place} did not answer within {show(patience)}" for place in late}
 
     async def txn(self, request: pb.TxnRequest, *, timeout: float, place: str = "") -> pb.TxnResponse:
-        """Raises ``Unavailable`` when nothing has changed (:class:`Full`, when that is why), ``Unknown`` when it may
-        have, ``Refused`` when it never can."""
+        """Raises ``Unavailable`` when nothing has changed (but see :class:`Full`), ``Unknown`` when it may have,
+        ``Refused`` when it never can."""
         place = place or self.answered
         call = self._channel(place).unary_unary(
             "/etcdserverpb.KV/Txn", pb.TxnRequest.SerializeToString, pb.TxnResponse.FromString
@@ -171,6 +175,15 @@ class Etcd:
         except grpc.aio.AioRpcError as e:
             raise _meaning(e, place, timeout) from None
         return frozenset(pb.AlarmType.Name(one.alarm) for one in answer.alarms)
+
+    async def version(self, place: str, *, timeout: float) -> str:
+        """Return the release that a server runs, such as ``3.5.16``. Raises as :meth:`txn`."""
+        call = self._channel(place).unary_unary("/etcdserverpb.Maintenance/Status", bytes, pb.StatusResponse.FromString)
+        try:
+            answer: pb.StatusResponse = await call(b"", timeout=timeout)
+        except grpc.aio.AioRpcError as e:
+            raise _meaning(e, place, timeout) from None
+        return answer.version
 
     def _renew(self) -> None:
         """Connect anew after somebody has renewed the certificate: connections that are there show the old one until

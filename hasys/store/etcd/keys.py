@@ -132,6 +132,14 @@ def entry(names: Names, name: str, value: bytes, saved_at: int) -> tuple[list[pb
     return parts, pb.TxnRequest(compare=compare, success=[put(key, rest), put(names.last, b"")])
 
 
+def absence(write: pb.TxnRequest) -> pb.TxnRequest:
+    """Return a read that succeeds only if the final transaction of :func:`entry` has not been applied.
+
+    It checks that the entry's key is absent and that no snapshot, which would have removed the key, came between.
+    """
+    return pb.TxnRequest(compare=write.compare[:2])
+
+
 def pieces_of(parts: Iterable[bytes]) -> Iterator[bytes]:
     """The same bytes, each piece small enough for one value."""
     rest = bytearray()

@@ -259,7 +259,7 @@ class Leadership:
                 pass
 
     def lost(self, now: float, ask: Ask, *, full: bool = False) -> None:
-        """No answer, or etcd could not; ``full``: it has no space, so nothing was written."""
+        """No answer, or etcd could not; ``full``: it has no space."""
         self.full = self.full or full
         if ask is self._claim and full:
             self._claim = None
