@@ -23,6 +23,7 @@ from hasys.postgresql.cluster import find
 from hasys.postgresql.copy import Copy
 from hasys.postgresql.port import Peer, Standing, State
 from hasys.postgresql.threads import Threads
+from hasys.quarantine import Quarantine
 from hasys.reconciler.cache import Cache
 from hasys.reconciler.cluster import Cluster
 from hasys.reconciler.copytalk import far_nodes
@@ -53,7 +54,7 @@ Opens = Callable[
 reason and the cause of an event, and for the networks of its clients."""
 
 
-def opener(secret: Path) -> Opens:
+def opener(secret: Path, quarantine: Quarantine) -> Opens:
     """``secret``: the cluster's lease secret."""
 
     async def opened(

@@ -184,7 +184,7 @@ class Agent:
                 base,
                 records,
                 self._outputs,
-                opener(config.lease_secret),
+                opener(config.lease_secret, quarantine),
             )
         )
         self._directories = directories = DirectoriesHere(
