@@ -16,7 +16,7 @@ from collections.abc import Iterable
 
 from hasys.model.errors import Refused
 
-LEVEL = 18
+LEVEL = 19
 """Of this code."""
 FIRST = 1
 """Of code that says none."""
@@ -27,6 +27,8 @@ _KINDS = {
 }  # fmt: skip
 _OPERATIONS = {"Fence": 2, "RestartProcess": 2, "Stop": 6, "Start": 6, "Cancel": 8, "Restart": 10}
 
+DEGRADED_RESOURCES = 19
+"""A running resource can report that it is degraded."""
 DESTINATIONS = 18
 """A planned move records its destination in the group, and the replicas there are brought in sync before the stop."""
 CHECKED = 17

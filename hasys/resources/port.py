@@ -97,6 +97,8 @@ class Condition:
     """Tail of the last process's output, when it failed."""
     servers: Mapping[str, str] = field(default_factory=dict)
     """Those behind a load balancer, and why they get no new clients; empty: they do."""
+    degraded: bool = False
+    """The resource runs, but clients may not be served; ``message`` says why."""
 
     def with_(self, **changes: object) -> Condition:
         return replace(self, **changes)  # type: ignore[arg-type]

@@ -1301,6 +1301,7 @@ class ResourceStatus(_message.Message):
     COPIES_FIELD_NUMBER: _builtins.int
     BOOT_FIELD_NUMBER: _builtins.int
     SERVERS_FIELD_NUMBER: _builtins.int
+    DEGRADED_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     epoch: _builtins.int
     state: _builtins.str
@@ -1317,6 +1318,8 @@ class ResourceStatus(_message.Message):
     """deletion: this node has let go"""
     boot: _builtins.int
     """a number for the start of that node: after another one this is no longer so; 0: it did not say"""
+    degraded: _builtins.bool
+    """it runs, but clients may not be served; message says why"""
     @_builtins.property
     def since(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -1344,10 +1347,11 @@ class ResourceStatus(_message.Message):
         copies: _abc.Mapping[_builtins.str, Global___CopyStatus] | None = ...,
         boot: _builtins.int = ...,
         servers: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        degraded: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["boot", b"boot", "copies", b"copies", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "message", b"message", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "restarts", b"restarts", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["boot", b"boot", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "message", b"message", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "restarts", b"restarts", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
