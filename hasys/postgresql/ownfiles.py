@@ -5,11 +5,14 @@ from __future__ import annotations
 import os
 import pwd
 import shutil
+from collections.abc import Sequence
 from pathlib import Path
 
 from hasys.files import sync_names, write_new
 
 _BEGIN, _END = "# hasys begins: renewed by hasys, write below", "# hasys ends"
+_CLIENTS_BEGIN = "# hasys clients begin: hasys keeps this block last, so your own rules take precedence"
+_CLIENTS_END = "# hasys clients end"
 
 
 def read(path: Path) -> str:
@@ -55,13 +58,20 @@ def write_copy(source: Path, path: Path, user: str) -> None:
     sync_names(path.parent)
 
 
-def with_block(text: str, lines: list[str]) -> str:
-    """The text with these lines at its top, between two marks; an earlier block goes."""
-    return "\n".join([_BEGIN, *lines, _END, ""]) + without_block(text)
+def with_block(text: str, lines: Sequence[str], last: Sequence[str] = ()) -> str:
+    """Return the user's text with ``lines`` in a marked block before it, and ``last`` in a marked block after it."""
+    text = "\n".join([_BEGIN, *lines, _END, ""]) + without_block(text)
+    if not last:
+        return text
+    return text.removesuffix("\n") + "\n".join(["", _CLIENTS_BEGIN, *last, _CLIENTS_END, ""])
 
 
 def without_block(text: str) -> str:
     """The text as its owner wrote it."""
-    before, found, rest = text.partition(_BEGIN + "\n")
-    ours, ended, after = rest.partition(_END + "\n")
+    return _without(_without(text, _BEGIN, _END), _CLIENTS_BEGIN, _CLIENTS_END)
+
+
+def _without(text: str, begin: str, end: str) -> str:
+    before, found, rest = text.partition(begin + "\n")
+    ours, ended, after = rest.partition(end + "\n")
     return before + (after if ended else ours) if found else text  # without its end, somebody's lines may be in it

@@ -42,6 +42,8 @@ _AT_START = "recovery_target_timeline"
 _TARGETS = [f"recovery_target{what}" for what in ("", "_name", "_time", "_xid", "_lsn")]
 """Left by whoever restored a backup. A primary passes them by; a copy that starts as a standby would end there."""
 _FOLDER = re.compile(r"\s*include_dir\b\s*=?\s*'conf\.d'")
+_WITHOUT_PASSWORD = re.compile(r"^[ \t]*host[^#\n]*[ \t](trust|ident)\b", re.M)
+"""A network rule of pg_hba.conf that asks for no secret. It must not admit the superuser that hasys adds."""
 _OURS = "# hasys starts and stops this cluster"
 _LOCAL = {"localhost", "127.0.0.1", "::1", ""}
 _ANYWHERE = {"*", "0.0.0.0", "::"}  # noqa: S104  # it is asked for, not bound
@@ -173,7 +175,11 @@ class Settings:
 
     def admit(self, hosts: Iterable[str], owner: str = "") -> bool:
         """Let hasys in: this machine's by its user, the copies on ``hosts`` by the password. ``owner``: the first
-        superuser, whom this machine's may speak as until the next call. Did anything change?"""
+        superuser, whom this machine's may speak as until the next call. Did anything change?
+
+        PostgreSQL uses the first rule that matches. The rules for the role of hasys therefore precede the user's rules,
+        and the rules for ``clients`` follow them.
+        """
         addresses = [address for host in hosts for address in host.split(",")]  # a node may have several
         sources = [
             "samehost",
@@ -185,13 +191,15 @@ class Settings:
         there = [
             f"hostssl {what} {ROLE} {source} scram-sha-256" for source in sources for what in ("all", "replication")
         ]
-        there += [f"hostssl all all {network} scram-sha-256" for network in self.clients()]
+        if _WITHOUT_PASSWORD.search(without_block(read(self.cluster.hba))):
+            there += [f"host {what} {ROLE} all reject" for what in ("all", "replication")]
+        clients = [f"hostssl all all {network} scram-sha-256" for network in self.clients()]
         agents = dict.fromkeys((pwd.getpwuid(os.geteuid()).pw_name, "root"))
         names = [f"{ROLE} {name} {ROLE}" for name in agents]
         names += [f"{ROLE} {name} {owner}" for name in (*agents, owner) if owner]
         changed = False
-        for file, lines in ((self.cluster.hba, here + there), (self.cluster.ident, names)):
-            if (after := with_block(before := read(file), lines)) != before:
+        for file, lines, last in ((self.cluster.hba, here + there, clients), (self.cluster.ident, names, [])):
+            if (after := with_block(before := read(file), lines, last)) != before:
                 self._put(file, after)
                 changed = True
         return changed

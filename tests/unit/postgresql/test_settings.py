@@ -132,3 +132,48 @@ def test_settings_that_are_links_into_another_folder_stay_links(tmp_path):
     write(link, "new", tmp_path.owner())
     assert link.is_symlink() is (tmp_path.owner() == "root"), "only root's own are followed"
     assert link.read_text() == "new"
+
+
+def _rules(settings):
+    return [line for line in settings.cluster.hba.read_text().splitlines() if not line.startswith("#")]
+
+
+@pytest.mark.parametrize("newline", ["\n", ""])
+def test_only_rules_for_the_role_of_hasys_precede_the_rules_of_the_user(settings, newline):
+    own = "host all blocked 0.0.0.0/0 reject"
+    settings.cluster.hba.write_text(own + newline)
+    settings = Settings(settings.cluster, settings.now, lambda: ["192.0.2.0/24"])
+    assert settings.admit(["192.0.2.2"])
+    *first, user, clients = _rules(settings)
+    assert {rule.split()[2] for rule in first} == {"hasys"}
+    assert (user, clients) == (own, "hostssl all all 192.0.2.0/24 scram-sha-256")
+    assert not settings.admit(["192.0.2.2"])
+    settings.leave()
+    assert settings.cluster.hba.read_text() == own + "\n"
+
+
+def test_client_rules_move_below_an_appended_rule_and_out_of_the_block_of_an_earlier_release(settings):
+    clients, own = "hostssl all all 192.0.2.0/24 scram-sha-256", "host all blocked all reject"
+    settings.cluster.hba.write_text(f"# hasys begins: renewed by hasys, write below\n{clients}\n# hasys ends\n")
+    settings = Settings(settings.cluster, settings.now, lambda: ["192.0.2.0/24"])
+    settings.admit([])
+    with settings.cluster.hba.open("a") as file:
+        file.write(own + "\n")
+    settings.admit([])
+    assert _rules(settings)[-2:] == [own, clients]
+    assert _rules(settings).count(clients) == 1
+
+
+@pytest.mark.parametrize(
+    ("own", "rejected"),
+    [
+        ("host all all 192.0.2.0/24 trust", True),
+        ("hostssl all all all ident map=staff", True),
+        ("host all all 192.0.2.0/24 md5  # was trust", False),
+        ("local all all trust", False),
+    ],
+)
+def test_a_rule_without_a_password_does_not_admit_the_superuser_of_hasys(settings, own, rejected):
+    settings.cluster.hba.write_text(own + "\n")
+    settings.admit(["192.0.2.2"])
+    assert (_rules(settings)[-3:-1] == ["host all hasys all reject", "host replication hasys all reject"]) is rejected
