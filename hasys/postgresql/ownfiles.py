@@ -22,6 +22,20 @@ def read(path: Path) -> str:
 
 def write(path: Path, text: str, user: str, mode: int = 0o600, *, durable: bool = True) -> None:
     """Replace the file as a whole, or make it; it belongs to ``user``. Raises ``OSError``."""
+    who = pwd.getpwnam(user)
+    _replace(path, text, (who.pw_uid, who.pw_gid), mode, durable=durable)
+
+
+def edit(path: Path, text: str, user: str) -> None:
+    """Replace the content of one of the user's files, and keep its owner and mode. Raises ``OSError``."""
+    if not path.exists():
+        write(path, text, user, 0o640)
+        return
+    found = path.stat()
+    _replace(path, text, (found.st_uid, found.st_gid), found.st_mode & 0o777, durable=True)
+
+
+def _replace(path: Path, text: str, owner: tuple[int, int], mode: int, *, durable: bool) -> None:
     path = _meant(path)
     draft = path.with_name(f".{path.name}.new")
     draft.unlink(missing_ok=True)
@@ -31,10 +45,9 @@ def write(path: Path, text: str, user: str, mode: int = 0o600, *, durable: bool 
     else:
         draft.touch(0o600, exist_ok=False)  # it may be a secret
         draft.write_bytes(content)
-        draft.chmod(mode)
+    draft.chmod(mode)
     if os.geteuid() == 0:
-        who = pwd.getpwnam(user)
-        os.chown(draft, who.pw_uid, who.pw_gid)
+        os.chown(draft, *owner)
     draft.replace(path)
     if durable:
         sync_names(path.parent)

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from hasys import procfs
 from hasys.postgresql.cluster import OURS, Cluster
-from hasys.postgresql.ownfiles import read, with_block, without_block, write
+from hasys.postgresql.ownfiles import edit, read, with_block, without_block, write
 from hasys.resources.port import Permanent
 
 ROLE = "hasys"
@@ -45,6 +45,7 @@ _FOLDER = re.compile(r"\s*include_dir\b\s*=?\s*'conf\.d'")
 _WITHOUT_PASSWORD = re.compile(r"^[ \t]*host[^#\n]*[ \t](trust|ident)\b", re.M)
 """A network rule of pg_hba.conf that asks for no secret. It must not admit the superuser that hasys adds."""
 _OURS = "# hasys starts and stops this cluster"
+_WAS_MANUAL = "# previous mode: manual\n"
 _LOCAL = {"localhost", "127.0.0.1", "::1", ""}
 _ANYWHERE = {"*", "0.0.0.0", "::"}  # noqa: S104  # it is asked for, not bound
 
@@ -200,32 +201,35 @@ class Settings:
         changed = False
         for file, lines, last in ((self.cluster.hba, here + there, clients), (self.cluster.ident, names, [])):
             if (after := with_block(before := read(file), lines, last)) != before:
-                self._put(file, after)
+                self._edit(file, after)
                 changed = True
         return changed
 
     def start_alone(self) -> None:
         """Neither a boot nor ``pg_ctlcluster`` starts it any more: hasys does."""
         file = self.cluster.config.parent / "start.conf"
-        if file.exists() and "disabled" not in re.sub(r"#.*", "", read(file)):
-            self._put(file, f"{_OURS}\ndisabled\n", 0o644)
+        if file.exists() and "disabled" not in (mode := re.sub(r"#.*", "", read(file))):
+            self._edit(file, f"{_OURS}\n{_WAS_MANUAL if 'manual' in mode else ''}disabled\n")
 
     def leave(self) -> None:
         """The cluster is the distribution's again: nothing of hasys is left in its files."""
         start, config = self.cluster.config.parent / "start.conf", self.cluster.config
-        if _OURS in read(start):
-            self._put(start, "auto\n", 0o644)
+        if _OURS in (text := read(start)):
+            self._edit(start, "manual\n" if _WAS_MANUAL in text else "auto\n")
         if self._line in (text := read(config)):
-            self._put(config, text.replace(self._line, ""))
+            self._edit(config, text.replace(self._line, ""))
         for file in (self.cluster.hba, self.cluster.ident):
             if file.exists():
-                self._put(file, without_block(read(file)))
+                self._edit(file, without_block(read(file)))
         made = [config.parent / name for name in ("hasys.crt", "hasys.key")]
         for file in (self.lasting, self.now, self.first, self._passwords, *made):
             file.unlink(missing_ok=True)
 
     def _put(self, file: Path, text: str, mode: int = 0o640) -> None:
         write(file, text, self.cluster.user, mode)
+
+    def _edit(self, file: Path, text: str) -> None:
+        edit(file, text, self.cluster.user)
 
     def _keep(self) -> int:
         if self.keep:
@@ -242,7 +246,7 @@ class Settings:
         last = self.cluster.debian and said and _FOLDER.match(said[-1]) and not self._later()
         if text.endswith(self._line) or last:
             return False
-        self._put(self.cluster.config, text.replace(self._line, "").rstrip("\n") + "\n" + self._line)
+        self._edit(self.cluster.config, text.replace(self._line, "").rstrip("\n") + "\n" + self._line)
         return True
 
     def _later(self) -> bool:

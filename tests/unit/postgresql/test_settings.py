@@ -177,3 +177,27 @@ def test_a_rule_without_a_password_does_not_admit_the_superuser_of_hasys(setting
     settings.cluster.hba.write_text(own + "\n")
     settings.admit(["192.0.2.2"])
     assert (_rules(settings)[-3:-1] == ["host all hasys all reject", "host replication hasys all reject"]) is rejected
+
+
+@pytest.mark.parametrize("mode", [0o600, 0o644])
+def test_the_files_of_the_user_keep_their_mode(settings, mode):
+    """Debian's client wrappers read postgresql.conf as any user, and pg_hba.conf can hold an LDAP password."""
+    files = settings.cluster.config, settings.cluster.hba, settings.cluster.ident
+    for file in files:
+        file.write_text("# empty\n")
+        file.chmod(mode)
+    settings.last()
+    settings.admit([])
+    settings.leave()
+    assert [file.stat().st_mode & 0o777 for file in files] == [mode] * 3
+
+
+@pytest.mark.parametrize("mode", ["auto", "manual", "disabled"])
+def test_the_start_mode_of_the_user_is_restored(settings, mode):
+    file = settings.cluster.config.with_name("start.conf")
+    file.write_text(f"# auto, manual or disabled\n{mode}\n")
+    settings.start_alone()
+    settings.start_alone()
+    assert file.read_text().splitlines()[-1] == "disabled"
+    settings.leave()
+    assert file.read_text().splitlines()[-1] == mode
