@@ -20,7 +20,7 @@ from hasys.model.reasons import reason
 from hasys.postgresql.cluster import Cluster
 from hasys.postgresql.room import wanting
 from hasys.postgresql.settings import SPARE
-from hasys.postgresql.sql import Session, Unanswered
+from hasys.postgresql.sql import SESSION_SETTINGS, Session, Unanswered
 from hasys.procfs import started_at, text
 from hasys.resources import output, process, scripts
 from hasys.resources.cgroup import HANGS
@@ -274,6 +274,7 @@ class Server:
         """Run statements without a server, which must be down. Returns why it failed; "" it did not. A statement that
         is refused is no failure."""
         settings = [f"config_file={self.cluster.config}", "synchronous_standby_names="]
+        settings += [f"{name}={value}" for name, value in SESSION_SETTINGS.items()]
         options = [word for setting in settings for word in ("-c", setting)]
         words = ["--single", "-D", str(self.cluster.data), *options, SPARE]
         return await self.use("postgres", *words, within=LONG, statements="\n".join(statements))

@@ -19,6 +19,7 @@ from hasys.postgresql.cluster import Cluster
 from hasys.postgresql.disk import forks
 from hasys.postgresql.port import Peer
 from hasys.postgresql.settings import ROLE
+from hasys.postgresql.sql import SESSION_SETTINGS
 
 ANSWER = 5.0
 """Seconds that it may take."""
@@ -186,4 +187,5 @@ def access(password: str) -> dict[str, str]:
         "PGCHANNELBINDING": "require",
         "PGCONNECT_TIMEOUT": "3",
         "PGPASSFILE": os.devnull,
+        "PGOPTIONS": " ".join(f"-c {name}=" + value.replace(" ", "\\ ") for name, value in SESSION_SETTINGS.items()),
     }

@@ -17,14 +17,16 @@ from hasys.postgresql.settings import DATABASE, ROLE, SPARE
 
 ANSWER = 5.0
 """Seconds that an answer may take."""
-_ALWAYS = {
+SESSION_SETTINGS = {
+    "default_transaction_isolation": "read committed",  # a hot standby refuses serializable transactions
     "default_transaction_read_only": "off",
+    "exit_on_error": "off",
     "statement_timeout": "0",
     "lock_timeout": "0",
     "search_path": "pg_catalog",
-    "lc_messages": "C",
-    "application_name": "hasys",
 }
+"""Settings for every session of hasys, which must work whatever defaults the user has chosen for applications."""
+_ALWAYS = {**SESSION_SETTINGS, "lc_messages": "C", "application_name": "hasys"}
 
 
 _NO_DATABASE = ("3D000", "55000")

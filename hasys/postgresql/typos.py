@@ -37,6 +37,7 @@ async def _has(server: Server, settings: Settings) -> dict[str, str]:
     """What the user's files said when they were read last."""
     session = Session(server.cluster, plain=True)
     try:
+        await session.ask("begin isolation level read committed")  # the user's default may not work on a standby
         rows = await session.ask(_HAS, settings.files)
     finally:
         session.close()
