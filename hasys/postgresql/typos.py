@@ -14,9 +14,10 @@ LOOK = 10.0
 """Seconds between two looks."""
 _ASK = """
 select sourcefile || ', line ' || sourceline || ': ' || error from pg_file_settings
-where error is not null and error <> 'setting could not be applied' order by seqno limit 1
+where error is not null and error <> 'setting could not be applied' and sourcefile is not null order by seqno limit 1
 """
-"""A value that is refused, or needs a restart, is no obstacle for the others."""
+"""A value that is refused, or needs a restart, is no obstacle for the others. A row without a file stands for a setting
+that was removed and keeps its value until a restart."""
 _HAS = "select name, setting from pg_settings where source = 'configuration file' and sourcefile <> all($1::text[])"
 
 
