@@ -41,6 +41,11 @@ database, and minutes for many tables. And the Linux that then tells whether the
 _AT_START = "recovery_target_timeline"
 _TARGETS = [f"recovery_target{what}" for what in ("", "_name", "_time", "_xid", "_lsn")]
 """Left by whoever restored a backup. A primary passes them by; a copy that starts as a standby would end there."""
+_FORMER_STANDBY = ("primary_slot_name", "archive_cleanup_command", "recovery_end_command")
+"""Settings that remain from a server's time as a standby. A primary ignores them, but hasys starts every server as a
+standby, where they would name a missing slot, delete the WAL archive, or run at each promotion."""
+NO_TRIGGER_FILE = 16
+"""The first PostgreSQL version without promote_trigger_file."""
 _FOLDER = re.compile(r"\s*include_dir\b\s*=?\s*'conf\.d'")
 _WITHOUT_PASSWORD = re.compile(r"^[ \t]*host[^#\n]*[ \t](trust|ident)\b", re.M)
 """A network rule of pg_hba.conf that asks for no secret. It must not admit the superuser that hasys adds."""
@@ -141,7 +146,7 @@ class Settings:
             "synchronous_standby_names": CLOSED,
             "primary_conninfo": "",
             "recovery_target_timeline": "latest",
-            **dict.fromkeys(_TARGETS, ""),
+            **dict.fromkeys((*_TARGETS, *_FORMER_STANDBY), ""),
             "restart_after_crash": "off",
             "hot_standby": "on",
             "wal_log_hints": "on",
@@ -156,6 +161,8 @@ class Settings:
         }
         if not own.ssl or "ssl_cert_file" in earlier:
             settings |= self._certificate()
+        if own.version < NO_TRIGGER_FILE:
+            settings["promote_trigger_file"] = ""  # only hasys may promote a standby
         if own.version >= SYNCS_WHOLE and _kernel() >= TELLS_FAULTS:
             settings["recovery_init_sync_method"] = "syncfs"
         listens = {word.strip() for word in own.listen.split(",")}
@@ -165,7 +172,7 @@ class Settings:
             # a virtual address comes after the server, so clients find only who listens at all of them
             "listen_addresses": ("*", listens <= _LOCAL or (bool(self.clients()) and not listens & _ANYWHERE)),
         }
-        ours = {*settings, "restore_command", "recovery_end_command"}
+        ours = {*settings, "restore_command"}
         self._tidy_command_settings(ours | {name for name, (_, lacking) in lacks.items() if lacking})
         settings |= {name: value for name, (value, lacking) in lacks.items() if lacking or name in earlier}
         text = "# Written by hasys at each start; your own settings belong into postgresql.conf.\n" + _text(settings)
