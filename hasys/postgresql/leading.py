@@ -27,6 +27,7 @@ from hasys.postgresql.settings import ROLE, verifier
 from hasys.postgresql.sql import Unanswered
 from hasys.postgresql.torn import is_torn
 from hasys.postgresql.typos import pass_typos
+from hasys.postgresql.upkeep import maintain_primary
 from hasys.resources.port import Permanent, Temporary
 from hasys.resources.service import StartFailed
 
@@ -84,6 +85,7 @@ class Leading:
 
             tasks.start_soon(here.writes.watch, self._tell_trouble)
             tasks.start_soon(leave_when_shut)
+            tasks.start_soon(maintain_primary, here)
             try:
                 await self._serve(peers, alone, led=led)
             except Exception as e:

@@ -89,7 +89,7 @@ class Names:
 
     async def put(self, value: str) -> None:
         """Write it, and have it read; when it acts is another question."""
-        self._settings.hold(synchronous_standby_names=value)
+        self._settings.hold_as_primary(value)
         self.value = value
         try:
             await pass_typos(self._server, self._settings)

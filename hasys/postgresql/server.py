@@ -274,6 +274,7 @@ class Server:
         """Run statements without a server, which must be down. Returns why it failed; "" it did not. A statement that
         is refused is no failure."""
         settings = [f"config_file={self.cluster.config}", "synchronous_standby_names="]
+        settings.append("wal_keep_size=100TB")  # the default of hasys is not read here, and replicas need the WAL
         settings += [f"{name}={value}" for name, value in SESSION_SETTINGS.items()]
         options = [word for setting in settings for word in ("-c", setting)]
         words = ["--single", "-D", str(self.cluster.data), *options, SPARE]

@@ -1,7 +1,8 @@
 """The settings that hasys writes: what lasts, beside the user's own; and what holds now, below /run.
 
 The lasting ones are closed: no commit is confirmed, and no source is followed. They end by including the file below
-/run, so a reboot closes whatever was open.
+/run, so a reboot closes whatever was open. A third file, also below /run, holds defaults: the server reads it before
+the user's files, so the user's values take precedence.
 """
 
 from __future__ import annotations
@@ -12,14 +13,14 @@ import hmac
 import os
 import pwd
 import re
-import shutil
 import subprocess
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from hasys import procfs
+from hasys.postgresql import retention
 from hasys.postgresql.cluster import OURS, Cluster
 from hasys.postgresql.ownfiles import edit, read, with_block, without_block, write
 from hasys.resources.port import Permanent
@@ -30,9 +31,15 @@ DATABASE, SPARE = "postgres", "template1"
 """Where hasys asks, and where if that was dropped or closed: no database can be made from the spare one meanwhile."""
 CLOSED = '"closed by hasys"'
 """As synchronous_standby_names: nobody has that name, so every commit waits."""
-LEAST_LOG = 1 << 30
-"""Bytes of log that are kept for standbys that are away, at least; a tenth of the file system if that is more, and a
-quarter of a small one."""
+_STANDBY = {
+    "wal_receiver_timeout": "5s",
+    "wal_receiver_status_interval": "1s",
+    "wal_retrieve_retry_interval": "200ms",
+}
+"""Timing of a standby. On a primary the same settings govern the user's subscriptions, so they do not apply there."""
+_NO_LONGER_FORCED = ("wal_keep_size", "max_slot_wal_keep_size", "wal_sender_timeout", *_STANDBY)
+"""Settings that earlier releases wrote into the lasting file."""
+_TLS = ("ssl", "ssl_cert_file", "ssl_key_file")
 SENDERS = 10
 """Connections for standbys, of which a new copy takes two: as many as PostgreSQL has by itself."""
 SYNCS_WHOLE, TELLS_FAULTS = 14, (5, 8)
@@ -64,8 +71,6 @@ class Settings:
     """The file with what holds now; its folder is made."""
     clients: Callable[[], Sequence[str]] = tuple
     """Networks of clients who are let in by a password."""
-    keep: int = 0
-    """Bytes of log that are kept; 0: by the size of the file system."""
 
     @property
     def lasting(self) -> Path:
@@ -76,6 +81,10 @@ class Settings:
     def first(self) -> Path:
         """What a server of hasys reads before all else."""
         return self.now.with_suffix(".main")
+
+    @property
+    def _defaults(self) -> Path:
+        return self.now.with_suffix(".defaults")
 
     @property
     def _passwords(self) -> Path:
@@ -94,13 +103,21 @@ class Settings:
         write(self._passwords, f"*:*:*:{ROLE}:{password}\n", self.cluster.user, durable=False)
         return (
             f"host={host} port={self.cluster.port} user={ROLE} passfile={_quoted(self._passwords, chr(92))} "
-            f"application_name={node} sslmode=require channel_binding=require connect_timeout=3"
+            f"application_name={node} sslmode=require channel_binding=require connect_timeout=3 "
+            "options='-c wal_sender_timeout=5s'"  # for this connection only: other consumers may need much longer
         )
 
     def hold(self, **settings: str) -> None:
         """From now on these hold, and of the lasting ones what these leave; a running server reads them when told.
         The line to recover to is read at a start: without a word it stays, as a running server calls a change an error.
         """
+        self._hold({**_STANDBY, **settings})
+
+    def hold_as_primary(self, standby_names: str) -> None:
+        """Like :meth:`hold`, for a primary whose commits wait for ``standby_names``."""
+        self._hold({"synchronous_standby_names": standby_names})
+
+    def _hold(self, settings: dict[str, str]) -> None:
         if _AT_START not in settings and (started := re.search(rf"^{_AT_START} = '(.*)'$", self.held(), re.M)):
             settings[_AT_START] = started[1]
         self._make_folder()
@@ -111,6 +128,7 @@ class Settings:
         said = f"include = {_quoted(self.cluster.config)}\n"
         if instead is not None:
             said = f"{_text(instead)}include_if_exists = {_quoted(self.lasting)}\n"
+        said = f"include_if_exists = {_quoted(self._defaults)}\n{said}"
         self._make_folder()
         write(self.first, f"# written by hasys: it begins with this file\n{said}", self.cluster.user, durable=False)
 
@@ -125,13 +143,13 @@ class Settings:
     @property
     def files(self) -> list[str]:
         """That hold what hasys says, by the names that the server has for them."""
-        return [str(self.lasting), str(self.now)]
+        return [str(self.lasting), str(self.now), str(self._defaults)]
 
     def typed(self) -> list[str]:
         """Settings of hasys that somebody gave by ``ALTER SYSTEM``, which beats every other file."""
         said = set(re.findall(r"^(\w+) = ", f"{read(self.lasting)}{self.held()}", re.M))
         typed = (line.partition("=")[0].strip() for line in read(self._commands).splitlines())
-        return [name for name in typed if name in said]
+        return [name for name in typed if name in said and name not in _NO_LONGER_FORCED]
 
     @property
     def _commands(self) -> Path:
@@ -141,7 +159,6 @@ class Settings:
         """Write what lasts. The server must be down, or be told to read it. Raises ``OSError``, ``Permanent``."""
         own = self.cluster
         earlier = read(self.lasting)
-        keep = self._keep() >> 20
         settings = {
             "synchronous_standby_names": CLOSED,
             "primary_conninfo": "",
@@ -152,12 +169,6 @@ class Settings:
             "wal_log_hints": "on",
             "fsync": "on",
             "full_page_writes": "on",
-            "wal_keep_size": f"{keep}MB",
-            "max_slot_wal_keep_size": f"{keep}MB",
-            "wal_sender_timeout": "5s",
-            "wal_receiver_timeout": "5s",
-            "wal_receiver_status_interval": "1s",
-            "wal_retrieve_retry_interval": "200ms",
         }
         if not own.ssl or "ssl_cert_file" in earlier:
             settings |= self._certificate()
@@ -179,7 +190,28 @@ class Settings:
         self.lasting.parent.mkdir(exist_ok=True)
         self._put(self.lasting, text + f"include_if_exists = {_quoted(self.now)}\n")
         self.include()
+        self._write_defaults()
         self.begin()
+
+    def refresh(self, has_certificate: bool) -> bool:
+        """Update the files of a running server, and return whether it must reload them. Raises ``OSError``.
+
+        ``has_certificate`` is true if the user's own files turn TLS on, which makes the certificate of hasys obsolete.
+        """
+        changed = self._write_defaults()
+        obsolete = {*_NO_LONGER_FORCED, *(_TLS if has_certificate else ())}
+        if (after := _without(before := read(self.lasting), obsolete)) != before:
+            self._put(self.lasting, after)
+            changed = True
+        return changed
+
+    def _write_defaults(self) -> bool:
+        text = _text(retention.defaults(retention.measure(self.cluster.data)))
+        if text == read(self._defaults):
+            return False
+        self._make_folder()
+        write(self._defaults, text, self.cluster.user, durable=False)
+        return True
 
     def admit(self, hosts: Iterable[str], owner: str = "") -> bool:
         """Let hasys in: this machine's by its user, the copies on ``hosts`` by the password. ``owner``: the first
@@ -229,7 +261,7 @@ class Settings:
             if file.exists():
                 self._edit(file, without_block(read(file)))
         made = [config.parent / name for name in ("hasys.crt", "hasys.key")]
-        for file in (self.lasting, self.now, self.first, self._passwords, *made):
+        for file in (self.lasting, self.now, self.first, self._defaults, self._passwords, *made):
             file.unlink(missing_ok=True)
 
     def _put(self, file: Path, text: str, mode: int = 0o640) -> None:
@@ -237,13 +269,6 @@ class Settings:
 
     def _edit(self, file: Path, text: str) -> None:
         edit(file, text, self.cluster.user)
-
-    def _keep(self) -> int:
-        if self.keep:
-            return self.keep
-        folder = next(path for path in (self.cluster.data, *self.cluster.data.parents) if path.exists())
-        total = shutil.disk_usage(folder).total
-        return max(total // 10, min(LEAST_LOG, total // 4))
 
     def include(self) -> bool:
         """What lasts comes last: by Debian's conf.d if nothing follows that in the user's file, else by a line at its
@@ -263,13 +288,10 @@ class Settings:
     def _make_folder(self) -> None:
         self.now.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
 
-    def _tidy_command_settings(self, names: Iterable[str]) -> None:
+    def _tidy_command_settings(self, names: Collection[str]) -> None:
         """What ``ALTER SYSTEM`` wrote beats every other file: these leave it."""
-        file = self._commands
-        lines = read(file).splitlines(keepends=True)
-        kept = [line for line in lines if line.partition("=")[0].strip() not in names]
-        if kept != lines:
-            self._put(file, "".join(kept), 0o600)
+        if (after := _without(before := read(self._commands), names)) != before:
+            self._put(self._commands, after, 0o600)
 
     def _certificate(self) -> Mapping[str, str]:
         """One for this node, signed by itself: the password proves the server, see ``channel_binding``."""
@@ -288,6 +310,11 @@ class Settings:
 
 def _text(settings: Mapping[str, str]) -> str:
     return "".join(f"{name} = {_quoted(value)}\n" for name, value in settings.items())
+
+
+def _without(text: str, names: Collection[str]) -> str:
+    """Return the text of a generated settings file without the lines that set ``names``."""
+    return "".join(line for line in text.splitlines(keepends=True) if line.partition("=")[0].strip() not in names)
 
 
 def _kernel() -> tuple[int, ...]:

@@ -201,3 +201,22 @@ def test_the_start_mode_of_the_user_is_restored(settings, mode):
     assert file.read_text().splitlines()[-1] == "disabled"
     settings.leave()
     assert file.read_text().splitlines()[-1] == mode
+
+
+def test_a_running_server_loses_the_limits_that_an_earlier_release_forced(settings):
+    settings.last()
+    current = settings.lasting.read_text()
+    settings.lasting.write_text(f"wal_keep_size = '99999MB'\nwal_sender_timeout = '5s'\n{current}")
+    assert settings.refresh(has_certificate=False)
+    assert settings.lasting.read_text() == current
+
+
+def test_the_certificate_of_hasys_yields_to_one_that_the_user_configures_later(settings):
+    settings.cluster.ssl = False
+    settings.last()
+    settings.refresh(has_certificate=False)
+    assert "hasys.crt" in settings.lasting.read_text()
+    assert settings.refresh(has_certificate=True)
+    settings.cluster.ssl = True
+    settings.last()
+    assert not [line for line in settings.lasting.read_text().splitlines() if line.startswith("ssl")]

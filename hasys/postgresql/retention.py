@@ -1,0 +1,49 @@
+"""Computes how much WAL a server may retain for absent replicas and for replication slots."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+MINIMUM = 1 << 30
+"""Bytes that are retained for absent replicas even if that exceeds a tenth of the file system."""
+
+
+@dataclass(frozen=True, slots=True)
+class WalSpace:
+    """The file system that holds pg_wal, in bytes."""
+
+    total: int
+    usable: int
+    """The free space plus the size of pg_wal. The sum does not shrink when WAL accumulates."""
+
+
+def measure(data: Path) -> WalSpace:
+    """Measure the file system of pg_wal, which may differ from that of the data directory. Raises ``OSError``."""
+    wal = data / "pg_wal"
+    usage = shutil.disk_usage(next(path for path in (wal, *wal.parents) if path.exists()))
+    used = 0
+    for name in os.listdir(wal) if wal.exists() else ():
+        with suppress(FileNotFoundError):  # a checkpoint has removed or recycled the segment
+            used += (wal / name).stat().st_blocks * 512
+    return WalSpace(usage.total, usage.free + used)
+
+
+def defaults(space: WalSpace) -> dict[str, str]:
+    """Return the retention settings for that file system.
+
+    pg_wal peaks at wal_keep_size plus the WAL between two checkpoints, which is about half of max_wal_size. With a
+    quarter of the usable space for the former, any disk that has room for max_wal_size has room for the sum.
+    """
+    keep = min(max(space.total // 10, MINIMUM), space.usable // 4)
+    return {"wal_keep_size": _megabytes(keep), "max_slot_wal_keep_size": _megabytes(space.usable * 3 // 4)}
+
+
+def _megabytes(size: int) -> str:
+    """Round down to four significant bits, so that small changes of the free space cause no reload."""
+    count = min(size >> 20, (1 << 31) - 1)
+    shift = max(0, count.bit_length() - 4)
+    return f"{count >> shift << shift}MB"
