@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from subprocess import SubprocessError
 from types import MappingProxyType
 
 import anyio
@@ -18,8 +19,10 @@ import anyio
 from hasys.disks.users import hangs
 from hasys.model.reasons import reason
 from hasys.postgresql.cluster import Cluster
+from hasys.postgresql.disk import facts
 from hasys.postgresql.room import wanting
 from hasys.postgresql.settings import SPARE
+from hasys.postgresql.shutdown import Shutdown
 from hasys.postgresql.sql import SESSION_SETTINGS, Session, Unanswered
 from hasys.procfs import started_at, text
 from hasys.resources import output, process, scripts
@@ -182,21 +185,25 @@ class Server:
             self._process.signal(signal.SIGINT)
             with anyio.move_on_after(within):
                 async with anyio.create_task_group() as tasks:
-                    tasks.start_soon(self._end_senders)
+                    tasks.start_soon(self._hasten_stop, tasks.cancel_scope)
                     await self._process.wait()
                     tasks.cancel_scope.cancel()
         await self.kill()
 
-    async def _end_senders(self) -> None:
-        """A standby that takes nothing more does not hold up the end. Their titles say how far senders are."""
-        before: dict[int, str] = {}
+    async def _hasten_stop(self, wait: anyio.CancelScope) -> None:
+        """End what delays a shutdown without protecting a commit, and cancel ``wait`` if only the archiver remains."""
+        shutdown = Shutdown()
         while True:
             await anyio.sleep(MOVES)
-            now = {pid: title for pid in self.home.cgroup.pids() if "walsender" in (title := _title(pid))}
-            for pid in now.items() & before.items():
+            state = ""
+            with suppress(OSError, SubprocessError):
+                state = (await self.cluster.threads.run(facts, self.cluster)).get("Database cluster state", "")
+            titles = {pid: _title(pid) for pid in self.home.cgroup.pids()}
+            for pid in shutdown.observe(state, titles, anyio.current_time()):
                 with suppress(ProcessLookupError):
-                    os.kill(pid[0], signal.SIGTERM)
-            before = now
+                    os.kill(pid, signal.SIGTERM)
+            if shutdown.is_overdue(anyio.current_time()):
+                wait.cancel()
 
     async def kill(self, *, but_hanging: bool = False) -> None:
         """Return when nothing of it is left. Raises ``Temporary`` naming what is. ``but_hanging``: what was killed and
