@@ -21,6 +21,7 @@ from hasys.model.reasons import reason
 from hasys.postgresql.cluster import Cluster
 from hasys.postgresql.disk import facts
 from hasys.postgresql.room import wanting
+from hasys.postgresql.serverlog import CollectedLog
 from hasys.postgresql.settings import SPARE
 from hasys.postgresql.shutdown import Shutdown
 from hasys.postgresql.sql import SESSION_SETTINGS, Session, Unanswered
@@ -39,6 +40,8 @@ LONG = 7 * 24 * 3600.0
 """Seconds that a tool may take which recovers or copies: as long as there is work."""
 MOVES = 1.0
 """Seconds in which a sender moves if its standby does."""
+LOG_TIMEOUT = 0.4
+"""Seconds to wait for the logging collector, and then for its file."""
 FOREIGN_STOP = 600.0
 """Seconds that a server gets to end which somebody else started."""
 _WORST, _MORE = ("FATAL:", "PANIC:", "치명적오류:", "손상:"), ("DETAIL:", "HINT:", "상세정보:", "힌트:")
@@ -71,6 +74,7 @@ class Server:
         self._foreign = foreign
         self._process: Process | None = None
         self._printed = 0
+        self._collected = CollectedLog(cluster)
         self._recovery = (0, ""), 0.0, 0.0
         """What was seen of it last, when that was, and when it had moved last."""
 
@@ -97,8 +101,21 @@ class Server:
         """Returns when it has ended by itself."""
         assert self._process is not None, "nothing was started"
         code = await self._process.wait()
-        said = why(self.words()) if code else ""
+        said = await self._cause_of_exit() if code else ""
         return Ending(process.ended(code) + (f": {said}" if said else ""), code)
+
+    async def _cause_of_exit(self) -> str:
+        with anyio.move_on_after(LOG_TIMEOUT):  # the collector outlives the server to write its last lines
+            while any(": logger" in _title(pid) for pid in self.home.cgroup.pids()):  # noqa: ASYNC110
+                await anyio.sleep(LOOK)
+        return await self.last_error()
+
+    async def last_error(self) -> str:
+        """Return the last serious message since the start, from the logging collector's file if there is one."""
+        collected = ""
+        with anyio.move_on_after(LOG_TIMEOUT):
+            collected = await self.cluster.threads.run(self._collected.tail)
+        return why(collected or self.words())
 
     def tell(self) -> None:
         """Have it read its settings again."""
@@ -111,6 +128,7 @@ class Server:
         await self.clear()
         await self.cluster.threads.run(_make_socket_folder, self.cluster)
         self._printed = output.size(self._log())
+        await self.cluster.threads.run(self._collected.mark)
         words = [self.cluster.program("postgres"), "-D", str(self.cluster.data)]
         words += ["-c", f"config_file={self._settings}"]
         room = await self.cluster.threads.run(wanting, self.cluster) if self.cramped else {}
@@ -128,7 +146,9 @@ class Server:
         assert self._process is not None, "nothing was started"
         until = anyio.current_time() + within
         while (await self._says())[7:8] != ["ready"]:
-            with anyio.move_on_after(LOOK):
+            with anyio.move_on_after(LOOK) as running:
+                await self._process.wait()
+            if not running.cancelled_caught:
                 ending = await self.ended()
                 self.cramped = True
                 raise StartFailed(f"it did not start: {ending.cause}", ending.code)
