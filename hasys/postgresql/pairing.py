@@ -22,6 +22,7 @@ from hasys.postgresql.names import Names, View
 from hasys.postgresql.overridden import come_last
 from hasys.postgresql.port import Book, Peer, State
 from hasys.postgresql.settings import CLOSED
+from hasys.postgresql.slots import SlotTracker
 from hasys.postgresql.source import LEAVES
 from hasys.postgresql.sql import Unanswered
 from hasys.postgresql.typos import pass_typos
@@ -40,6 +41,8 @@ PATIENCE = 30.0
 """Seconds in which a busy server must answer again."""
 LET_IN = 10.0
 """Seconds between two looks whether the other copies may come in."""
+SLOT_INTERVAL = 1.0
+"""Seconds between two checks of the replication slots."""
 
 
 class Pairing:
@@ -61,6 +64,7 @@ class Pairing:
         self._let_in_at = 0.0
         self._typo = ""
         """In the user's settings."""
+        self._slots, self._slots_at = SlotTracker(here.server.session, here.record), 0.0
 
     async def keep(self) -> None:
         """Until cancelled. Raises ``Unanswered`` when the server does not answer."""
@@ -97,6 +101,10 @@ class Pairing:
                     await self._put_right(view)
             elif not self._superseded:
                 await self._look(view, anyio.current_time())
+            if anyio.current_time() >= self._slots_at and not self._superseded:
+                self._slots_at = anyio.current_time() + SLOT_INTERVAL
+                with suppress(Unanswered):  # the next view shows whether the server has failed
+                    await self._slots.reconcile(self._here.standing.line)
             self._show(view)
             await anyio.sleep(LOOK)
 
@@ -227,6 +235,8 @@ class Pairing:
             message = "PostgreSQL was updated: a switchover ends what runs of the old one"
         if not message and view.keeps:
             message = "archive_command fails: the log grows until the disk is full; PostgreSQL's own log says why"
+        if self._slots.warning:
+            message = f"{message}; {self._slots.warning}" if message else self._slots.warning
         if not self.partner and not self._alone:
             message, state = "commits wait until another copy has joined", State.PROMOTING
         self._here.become(state, message, partner=self.partner, position=view.durable)

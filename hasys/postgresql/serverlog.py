@@ -34,6 +34,10 @@ class CollectedLog:
             file = self._cluster.data / name
             with suppress(OSError):
                 # The server's user controls the name, and must not make the agent show other users' files.
-                if kind == "stderr" and file.is_file() and file.stat().st_uid == pwd.getpwnam(self._cluster.user).pw_uid:
+                if (
+                    kind == "stderr"
+                    and file.is_file()
+                    and file.stat().st_uid == pwd.getpwnam(self._cluster.user).pw_uid
+                ):
                     return file
         return None
