@@ -1,5 +1,5 @@
 name: altibase
-version: "1"
+version: "2"
 title: {en: Altibase, ko: Altibase}
 about:
   en: "Written from Altibase's documents and not run by us. conf/altibase.properties and the licence must be the same on all servers."

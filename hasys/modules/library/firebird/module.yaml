@@ -1,5 +1,5 @@
 name: firebird
-version: "1"
+version: "2"
 title: {en: Firebird, ko: Firebird}
 proven: true
 include: [storage, cloud]

@@ -1,5 +1,5 @@
 name: k3s
-version: "1"
+version: "2"
 title: {en: "K3s, its server with all state", ko: "K3s 서버와 모든 상태"}
 about:
   en: "Written from the documents of K3s and not run by us: one server at a time, with its embedded SQLite. Agents connect to the virtual address; add it with --tls-san."

@@ -1,5 +1,5 @@
 name: mariadb
-version: "1"
+version: "2"
 title: {en: MariaDB or MySQL, ko: MariaDB 또는 MySQL}
 proven: true
 include: [storage, cloud]

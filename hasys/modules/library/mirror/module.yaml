@@ -1,6 +1,6 @@
 # What this module asks, and what must be there. 'hasys docs reference/modules' explains each field.
 name: mirror
-version: "1"
+version: "2"
 proven: true
 title: {en: Any service of systemd with its data, ko: systemd 서비스와 그 데이터}
 include: [storage, cloud]

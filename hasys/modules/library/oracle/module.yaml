@@ -1,5 +1,5 @@
 name: oracle
-version: "1"
+version: "2"
 title: {en: Oracle Database, ko: Oracle Database}
 about:
   en: "Written from Oracle's documents and not run by us. The parameter file and listener.ora must be the same on all servers, with the virtual address in listener.ora."

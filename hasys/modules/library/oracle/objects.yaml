@@ -1,7 +1,7 @@
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: <group>}
-spec: {nodes: <nodes>, module: <module>}
+spec: {nodes: <nodes>, module: <module>, failover: {stopTimeout: 6m}}
 ---
 apiVersion: hasys/v1
 kind: VirtualIP
@@ -18,6 +18,7 @@ spec:
   start: [sh, -c, <file:start.sh>, start]
   stop: [sh, -c, <file:stop.sh>, stop]
   startTimeout: 30m                   # recovery after a crash included
+  stopTimeout: 5m
 ---
 apiVersion: hasys/v1
 kind: Monitor

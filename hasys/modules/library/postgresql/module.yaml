@@ -1,5 +1,5 @@
 name: postgresql
-version: "2"
+version: "3"
 proven: true
 title: {en: PostgreSQL with a copy of its data on every server, ko: 모든 서버에 데이터 사본이 있는 PostgreSQL}
 include: [storage, cloud]

@@ -1,5 +1,5 @@
 name: redis
-version: "2"
+version: "3"
 title: {en: Redis or Valkey, ko: Redis 또는 Valkey}
 about:
   en: "What 'appendonly yes' has written is on the other server too. Without it a failover loses what came since the last snapshot."

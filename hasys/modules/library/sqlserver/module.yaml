@@ -1,5 +1,5 @@
 name: sqlserver
-version: "1"
+version: "2"
 title: {en: "SQL Server for Linux", ko: "리눅스용 SQL Server"}
 about:
   en: "Written from Microsoft's documents and not run by us. One server name for all: sp_dropserver, sp_addserver with the name that clients use."

@@ -1,5 +1,5 @@
 name: tibero
-version: "1"
+version: "2"
 title: {en: Tibero, ko: Tibero}
 about:
   en: "Written from TmaxTibero's documents and not run by us. The .tip file and the licence must be there on all servers."
