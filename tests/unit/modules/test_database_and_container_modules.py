@@ -45,3 +45,98 @@ def test_the_group_is_not_fenced_before_its_service_has_had_its_time_to_stop(nam
         made = objects(name, answers)
         (group,) = (obj.group for obj in made if ref_of(obj).kind == "Group")
         assert seconds(group.spec.failover, "stop_timeout") > sum(map(stop_time, made)) + writeback.LONGEST
+
+
+class StandIns:
+    """A directory of programs that record their calls."""
+
+    def __init__(self, home: Path) -> None:
+        self.home, self._log = home, home / "calls"
+        (home / "bin").mkdir()
+        self._log.touch()
+
+    def add(self, name: str, body: str = "") -> None:
+        file = self.home / "bin" / name
+        file.write_text(f'#!/bin/sh\necho "{name} $*" >>{self._log}\n{body}\n')
+        file.chmod(0o755)
+
+    def run(self, *command: str) -> subprocess.CompletedProcess[str]:
+        home = str(self.home)
+        environment = {"PATH": f"{home}/bin:/usr/bin:/bin", "ORACLE_HOME": home, "TB_HOME": home, "TB_SID": self.sid}
+        return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60, check=False)
+
+    def script(self, module: str, name: str) -> subprocess.CompletedProcess[str]:
+        return self.run("dash", "-c", (LIBRARY / module / "scripts" / name).read_text())
+
+    @property
+    def sid(self) -> str:
+        return f"test{os.getpid()}"
+
+    @property
+    def calls(self) -> list[str]:
+        return [line.strip() for line in self._log.read_text().splitlines()]
+
+
+@pytest.fixture
+def programs(tmp_path: Path) -> StandIns:
+    return StandIns(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("answer", "status"),
+    [
+        ("OPEN", 0),
+        ("MOUNTED", NOT_YET),
+        ("OPEN MIGRATE", NOT_YET),
+        ("ERROR:\nORA-00020: maximum number of processes (300) exceeded", NOT_YET),
+        ("ERROR at line 1:\nORA-01034: ORACLE not available", 1),
+        ("", 1),
+    ],
+)
+def test_oracle_runs_only_when_its_instance_is_open(programs: StandIns, answer: str, status: int) -> None:
+    programs.add("sqlplus", f"grep -qF 'select status from v$instance;' && echo '{answer}'")
+    answers = {**_choices(library()["oracle"])[0], "user": pwd.getpwuid(os.geteuid()).pw_name}
+    (server,) = (obj.database.spec for obj in objects("oracle", answers) if ref_of(obj).kind == "Database")
+    programs.add("setpriv", 'shift 3; exec "$@"')
+    assert programs.run(*server.status).returncode == status
+
+
+@pytest.mark.parametrize(("error", "status", "attempts"), [("ORA-01081", 0, 2), ("ORA-00205", 1, 1)])
+def test_oracle_forces_a_startup_only_over_the_remains_of_an_instance(
+    programs: StandIns, error: str, status: int, attempts: int
+) -> None:
+    programs.add("lsnrctl")
+    programs.add("sqlplus", f"grep -qx 'startup force' || {{ echo {error}; exit 1; }}")
+    assert programs.script("oracle", "start.sh").returncode == status
+    assert sum(call.startswith("sqlplus") for call in programs.calls) == attempts
+
+
+@pytest.fixture
+def processes() -> Iterator[list[subprocess.Popen[bytes]]]:
+    started: list[subprocess.Popen[bytes]] = []
+    yield started
+    for process in started:
+        process.kill()
+        process.communicate()
+
+
+def idle(*title: str) -> subprocess.Popen[bytes]:
+    """Start a process with this command line, and return when it runs."""
+    command = [title[0], "-c", "echo; read line", *title[1:]]
+    process = subprocess.Popen(command, executable="dash", stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    assert process.stdout is not None
+    process.stdout.readline()
+    return process
+
+
+@pytest.mark.parametrize("alive", [True, False])
+def test_tibero_is_judged_by_its_own_instance_and_cleaned_only_without_it(
+    programs: StandIns, processes: list[subprocess.Popen[bytes]], alive: bool
+) -> None:
+    programs.add("tbdown")
+    programs.add("tbboot")
+    processes.append(idle("tblistener", "-SVR_SID", programs.sid))
+    processes.append(idle("tbsvr", "-t", "NORMAL", "-SVR_SID", programs.sid + ("" if alive else "2")))
+    assert programs.script("tibero", "status.sh").returncode == (0 if alive else 1)
+    programs.script("tibero", "start.sh")
+    assert programs.calls == (["tbboot"] if alive else ["tbdown clean", "tbboot"])

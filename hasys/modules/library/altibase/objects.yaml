@@ -13,10 +13,10 @@ kind: Database
 metadata: {name: <group>-server, group: <group>}
 spec:
   after: [<group>-data, <group>-ip]
-  user: <user>
   env: {ALTIBASE_HOME: <home>, ALTIBASE_DB: <sid>}
-  start: [sh, -c, <file:start.sh>, start]
-  stop: [sh, -c, <file:stop.sh>, stop]
+  # runuser applies the user's limits.conf, and stays in the control group that a fence kills
+  start: [runuser, -u, <user>, --, sh, -c, <file:start.sh>, start]
+  stop: [runuser, -u, <user>, --, sh, -c, <file:stop.sh>, stop]
   startTimeout: 30m                   # recovery after a crash included
   stopTimeout: 5m
 ---

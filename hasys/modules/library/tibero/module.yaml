@@ -38,3 +38,5 @@ parameters:
 needs:
   - test: [test, -d, <home>]
     else: the program is not installed there
+  - test: [pgrep, --version]
+    else: "pgrep is missing: install procps"

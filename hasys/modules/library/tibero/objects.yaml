@@ -13,10 +13,12 @@ kind: Database
 metadata: {name: <group>-server, group: <group>}
 spec:
   after: [<group>-data, <group>-ip]
-  user: <user>
   env: {TB_HOME: <home>, TB_SID: <sid>}
-  start: [sh, -c, <file:start.sh>, start]
-  stop: [sh, -c, <file:stop.sh>, stop]
+  # runuser applies the user's limits.conf, and stays in the control group that a fence kills
+  start: [runuser, -u, <user>, --, sh, -c, <file:start.sh>, start]
+  stop: [runuser, -u, <user>, --, sh, -c, <file:stop.sh>, stop]
+  # setpriv, because runuser would log a session for each check
+  status: [sh, -c, 'exec setpriv --reuid="$0" --regid="$(id -g "$0")" --init-groups sh -c "$1"', <user>, <file:status.sh>]
   startTimeout: 30m                   # recovery after a crash included
   stopTimeout: 5m
 ---
