@@ -140,3 +140,28 @@ def test_tibero_is_judged_by_its_own_instance_and_cleaned_only_without_it(
     assert programs.script("tibero", "status.sh").returncode == (0 if alive else 1)
     programs.script("tibero", "start.sh")
     assert programs.calls == (["tbboot"] if alive else ["tbdown clean", "tbboot"])
+
+
+@pytest.mark.parametrize(
+    ("driver", "parent", "restart", "advice"),
+    [
+        ("systemd 2", "web.slice", "no", None),
+        ("systemd 2", "web.slice", "", None),
+        ("cgroupfs 2", "web.slice", "no", "native.cgroupdriver=systemd"),
+        ("systemd 1", "web.slice", "no", "cgroup v2"),
+        ("systemd 2", "", "no", "--cgroup-parent"),
+        ("systemd 2", "web.slice", "always", "--restart=no"),
+    ],
+)
+def test_a_container_that_a_fence_would_not_end_is_refused(
+    programs: StandIns, driver: str, parent: str, restart: str, advice: str | None
+) -> None:
+    cases = f"*CgroupDriver*) echo {driver};; *CgroupParent*) echo {parent};; *RestartPolicy*) echo {restart};;"
+    programs.add("docker", f'case "$*" in {cases} esac')
+    unmet = [
+        need.otherwise
+        for need in library()["docker"].needs
+        if "docker" in " ".join(need.test)
+        and programs.run(*(filling.said(word, {"container": "web"}) for word in need.test)).returncode
+    ]
+    assert [advice in text for text in unmet] == ([True] if advice else [])

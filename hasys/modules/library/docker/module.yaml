@@ -1,5 +1,5 @@
 name: docker
-version: "1"
+version: "2"
 title: {en: "A container of Docker with its volumes", ko: "Docker 컨테이너와 볼륨"}
 about:
   en: "Written from Docker's documents and not run by us. The container needs --restart=no: hasys starts it."
@@ -19,5 +19,11 @@ needs:
     else: "take a name without '-': systemd makes folders of it, and a fence would not find it"
   - test: [docker, container, inspect, <container>]
     else: "there is no container of that name: docker create --restart=no --cgroup-parent NAME.slice --name NAME ..."
+  - test: [sh, -c, 'test "$(docker info -f "{{.CgroupDriver}} {{.CgroupVersion}}")" = "systemd 2"']
+    else: "a fence cannot find the container unless Docker uses cgroup v2 and the systemd driver: set native.cgroupdriver=systemd in daemon.json"
+  - test: [sh, -c, 'test "$(docker container inspect -f "{{.HostConfig.CgroupParent}}" "$0")" = "$0.slice"', <container>]
+    else: "a fence cannot find the container outside its own slice: create it again with --cgroup-parent NAME.slice"
+  - test: [sh, -c, 'policy=$(docker container inspect -f "{{.HostConfig.RestartPolicy.Name}}" "$0") && test "${policy:-no}" = no', <container>]
+    else: "Docker would restart the container after a fence or a boot: docker update --restart=no NAME"
 prepare:
   - run: [docker, stop, <container>]
