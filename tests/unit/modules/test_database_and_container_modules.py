@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import pwd
+import signal
 import subprocess
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -165,3 +165,30 @@ def test_a_container_that_a_fence_would_not_end_is_refused(
         and programs.run(*(filling.said(word, {"container": "web"}) for word in need.test)).returncode
     ]
     assert [advice in text for text in unmet] == ([True] if advice else [])
+
+
+def test_the_pods_of_k3s_stop_after_its_server_and_a_fence_reaches_them() -> None:
+    made = objects("k3s", _choices(library()["k3s"])[0])
+    (pods,) = (obj.application for obj in made if obj.application.spec.runs_in)
+    (server,) = (obj.systemd_unit for obj in made if ref_of(obj).kind == "SystemdUnit")
+    assert "kubepods.slice" in pods.spec.runs_in
+    assert pods.metadata.name in server.spec.after
+
+
+def test_stopping_k3s_ends_its_pods_and_unmounts_only_their_mounts(
+    programs: StandIns, processes: list[subprocess.Popen[bytes]]
+) -> None:
+    processes.append(pod := idle("pod"))
+    procs = programs.home / "kubepods.slice/pod1.scope/cgroup.procs"
+    procs.parent.mkdir(parents=True)
+    procs.write_text(f"{pod.pid}\n")
+    mounts = "/ /var/lib/rancher/k3s /run/k3s/containerd/1/rootfs /var/lib/kubelet /var/lib/kubelet/pods/1/volumes/a"
+    programs.add("findmnt", f'case "$*" in *cgroup2*) echo {programs.home};; *) printf "%s\\n" {mounts};; esac')
+    programs.add("sleep", f": >{procs}")
+    programs.add("umount")
+    assert programs.script("k3s", "stop-pods.sh").returncode == 0
+    assert pod.wait(60) == -signal.SIGTERM
+    assert [call for call in programs.calls if call.startswith("umount")] == [
+        "umount /var/lib/kubelet/pods/1/volumes/a",
+        "umount /run/k3s/containerd/1/rootfs",
+    ]

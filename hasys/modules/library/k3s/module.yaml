@@ -30,3 +30,5 @@ needs:
     else: "install k3s, the same version and token everywhere"
 prepare:
   - run: [systemctl, disable, --now, k3s.service]
+  # Pods outlive the service, and would write to the data while it is copied.
+  - run: [sh, -c, '! systemctl is-active -q kubepods.slice || systemctl stop kubepods.slice']

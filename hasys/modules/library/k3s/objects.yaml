@@ -8,10 +8,20 @@ kind: VirtualIP
 metadata: {name: <group>-ip, group: <group>}
 spec: {address: <address>}
 ---
+# Stands for the pods, which outlive k3s.service. It stops after the server, so that nothing restarts them.
+apiVersion: hasys/v1
+kind: Application
+metadata: {name: <group>-pods, group: <group>}
+spec:
+  after: [<group>-data, <group>-ip]
+  runsIn: [kubepods.slice, kubepods]  # with the systemd and the cgroupfs driver; a fence kills the pods there
+  start: {command: [sh, -c, "sleep infinity &"]}
+  stop: {command: [sh, -c, <file:stop-pods.sh>, stop], timeout: 60s}
+---
 apiVersion: hasys/v1
 kind: SystemdUnit
 metadata: {name: <group>-server, group: <group>}
-spec: {unit: k3s.service, after: [<group>-data, <group>-ip], startTimeout: 30m, stopTimeout: 5m}
+spec: {unit: k3s.service, after: [<group>-pods], startTimeout: 30m, stopTimeout: 5m}
 ---
 apiVersion: hasys/v1
 kind: Monitor
