@@ -32,7 +32,7 @@ def find_mount(mounts: Path = cgroup.MOUNTS) -> Path:
     """Where the cgroup2 file system is mounted. Raises :class:`Permanent` without any."""
     if found := cgroup.mount(mounts):
         return found
-    raise Permanent("cgroup2 is not mounted: mount -t cgroup2 none /sys/fs/cgroup/unified")
+    raise Permanent("cgroup2 is not mounted: boot with systemd.unified_cgroup_hierarchy=1")
 
 
 def base_of(instance: str) -> Path:

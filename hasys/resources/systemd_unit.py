@@ -131,6 +131,21 @@ class UnitService(Service):
         if seen["ConditionResult"] == "no" and not seen.there:
             raise StartFailed(f"{self._unit} was not started: a Condition...= of the unit does not hold on this node")
         await self._locate(seen)
+        if trouble := await self._missing_cgroup(seen):
+            await self.ask_to_stop()
+            raise Permanent(trouble)
+
+    async def _missing_cgroup(self, seen: Seen) -> str:
+        """Return why a fence could not kill the running unit, or an empty string if it could."""
+        if seen["SubState"] != "running" or self.home.cgroup.path.is_dir():
+            return ""
+        again = await self._look()  # the cgroup is also missing for a moment when the unit ends or restarts
+        if again["SubState"] != "running" or (self._mount / again.cgroup(self._unit)).is_dir():
+            return ""
+        return (
+            f"{self._unit} has no cgroup below {self._mount}, so a fence could not kill it: "
+            "boot with systemd.unified_cgroup_hierarchy=1"
+        )
 
     async def _hurry(self) -> None:
         """What is left of a service that died gets a moment, not all the time that its unit gives it: no start would
@@ -223,7 +238,7 @@ class UnitService(Service):
         if await self._take_charge(seen):
             seen = await self._look()
         self._triggers = self._triggers or await self._triggers_of(seen)
-        risks = "; ".join(unit_rules.risks(seen, self._triggers))
+        risks = "; ".join(filter(None, (await self._missing_cgroup(seen), *unit_rules.risks(seen, self._triggers))))
         self._say(risks)
         if risks not in ("", self._risks):
             self._risks = risks

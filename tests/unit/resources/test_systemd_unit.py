@@ -187,6 +187,23 @@ async def test_a_unit_without_a_process_is_told_once_and_goes_on(tmp_path: Path)
         assert bench.events == ["RiskFound"]
 
 
+async def test_a_unit_outside_the_unified_hierarchy_is_stopped_and_refused(tmp_path: Path) -> None:
+    """A systemd on cgroup v1 puts no unit into a cgroup2 file system that was mounted by hand."""
+    async with running(tmp_path, lambda systemd: setattr(systemd, "cgroups", tmp_path / "v1")) as bench:
+        assert bench.said[0] is State.FAILED
+        assert "a fence could not kill it" in bench.said[1]
+        assert bench.systemd.told["ActiveState"] == "inactive"
+
+
+async def test_a_unit_that_already_serves_without_a_cgroup_is_reported(tmp_path: Path) -> None:
+    async with running(tmp_path) as bench:
+        bench.systemd.cgroups.rename(tmp_path / "v1")
+        await anyio.sleep(10)
+        assert bench.said[0] is State.RUNNING
+        assert "a fence could not kill it" in bench.said[1]
+        assert bench.events == ["RiskFound"]
+
+
 async def test_a_restart_by_the_operator_is_no_crash(tmp_path: Path) -> None:
     async with running(tmp_path) as bench:
         bench.systemd.told |= {"ActiveState": "inactive", "Job": "7"}
