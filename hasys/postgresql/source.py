@@ -61,6 +61,9 @@ select json_build_object(
   'spaces', (select coalesce(json_agg(pg_tablespace_location(oid)), '[]') from pg_tablespace
     where pg_tablespace_location(oid) like '/%'),
   'locales', (select json_agg(distinct name) from pg_database, lateral (values (datcollate), (datctype)) as l (name)),
+  'asynchronous', exists (select from pg_db_role_setting, unnest(setconfig) as setting
+    where setting ~* '^synchronous_commit=(off|local|false|no|0)$'),
+  'files', (select json_agg(name) from pg_ls_dir('.') as name),
   'arrived', (select coalesce(max(backup_streamed), 0) from pg_stat_progress_basebackup),
   'size', (select coalesce(max(backup_total), 0) from pg_stat_progress_basebackup))
 from here
@@ -98,6 +101,10 @@ class Source:
     arrived: int = 0
     """Bytes that left it of a copy that is being made."""
     size: int = 0
+    has_asynchronous_commits: bool = False
+    """A role or a database has a ``synchronous_commit`` setting that does not wait for the standby."""
+    files: frozenset[str] = frozenset()
+    """The names at the top level of its data directory."""
 
 
 async def ask(
@@ -176,6 +183,8 @@ def _read(found: Mapping[str, Any]) -> Source:
         locales=tuple(found["locales"]),
         arrived=int(str(found["arrived"])),
         size=int(str(found["size"])),
+        has_asynchronous_commits=bool(found["asynchronous"]),
+        files=frozenset(found["files"]),
     )
 
 

@@ -26,6 +26,8 @@ SAID = {
     "locales": ["C.UTF-8"],
     "arrived": 0,
     "size": 0,
+    "asynchronous": False,
+    "files": [],
 }
 
 
