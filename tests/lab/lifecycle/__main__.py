@@ -1,0 +1,52 @@
+"""``python -m tests.lab.lifecycle [--minutes 10] [--seed 1] [--topology NAME] [--data KIND] [--steps A,B]`` (root)."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import time
+from pathlib import Path
+
+from hasys.lab.shell import LabError
+from tests.lab.apart import own_mounts
+from tests.lab.lifecycle.runner import run
+from tests.lab.lifecycle.steps import STEPS
+from tests.lab.lifecycle.topologies import TOPOLOGIES
+from tests.lab.lifecycle.workloads import WORKLOADS
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description="Apply faults and commands in random order, and check for data loss.")
+    parser.add_argument("--minutes", type=float, help="of random steps, shared by the topologies; default 10")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--topology", choices=TOPOLOGIES, action="append", help="default: each in turn")
+    parser.add_argument("--data", choices=WORKLOADS, action="append", help="default: all at once")
+    parser.add_argument("--steps", default="", help=f"run these first, in order: {', '.join(STEPS)}")
+    options = parser.parse_args()
+    script = [name for name in options.steps.split(",") if name]
+    if unknown := set(script) - set(STEPS):
+        parser.error(f"unknown steps: {', '.join(sorted(unknown))}")
+    names = options.topology or list(TOPOLOGIES)
+    minutes = options.minutes if options.minutes is not None else 0.0 if script else 10.0
+    own_mounts()
+    for name in names:
+        _log(f"topology {name}, seed {options.seed}")
+        began, records = time.monotonic(), Path("out") / f"lifecycle-{name}-{options.seed}"
+        try:
+            count = run(
+                TOPOLOGIES[name], options.data or list(WORKLOADS), options.seed, seconds=60 * minutes / len(names),
+                script=script, log=_log, records=records,
+            )  # fmt: skip
+        except (AssertionError, TimeoutError, LabError) as error:
+            _log(f"VIOLATION: {error}\nThe logs are in {records}.")
+            return 1
+        _log(f"{name}: {count} steps in {time.monotonic() - began:.0f} s without a violation")
+    return 0
+
+
+def _log(line: str) -> None:
+    print(time.strftime("%T", time.gmtime()), line, flush=True)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,118 @@
+"""What must hold after each step. The client's record is the truth; hasys's own reports are compared with it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Mapping
+
+from hasys.lab.cluster import group_of
+from hasys.lab.feed import Status
+from tests.lab.lifecycle.workloads import INITIAL, Workload, Write
+from tests.lab.lifecycle.world import AnnouncedLoss, World
+
+SETTLE_TIMEOUT = 120.0
+"""Seconds within which a step's effects must have ended, also on a busy machine."""
+OBSERVATION = 2.0
+"""Seconds for which the client is watched. A service that acknowledges no write for so long counts as down."""
+_SERVING = ("Running", "Degraded")
+_IN_TRANSITION = ("Starting", "Stopping", "FailingOver")
+
+
+class Violation(AssertionError):
+    """hasys broke one of its promises."""
+
+
+def eventually(obstacle: Callable[[], str], what: str, timeout: float = SETTLE_TIMEOUT) -> None:
+    """Poll until ``obstacle`` returns an empty string. Raises :class:`Violation` with its last answer."""
+    deadline = time.monotonic() + timeout
+    while found := obstacle():
+        if time.monotonic() > deadline:
+            raise Violation(f"{what} within {timeout:g} s: {found}")
+        time.sleep(0.5)
+
+
+def check_status(world: World) -> dict[str, list[str]]:
+    """Wait until status and clients agree on which groups serve. Returns the sites that serve each group."""
+    serving: dict[str, list[str]] = {}
+
+    def disagreement() -> str:
+        began = time.time()
+        statuses = world.statuses().values()
+        while not all(workload.serving_sites(began) for workload in world.workloads):
+            if time.time() > began + OBSERVATION:
+                break
+            time.sleep(0.1)
+        serving.update({workload.name: workload.serving_sites(began) for workload in world.workloads})
+        return "; ".join(filter(None, (status_error(name, statuses, bool(serving[name])) for name in serving)))
+
+    eventually(disagreement, "status and client did not agree")
+    return serving
+
+
+def status_error(group: str, statuses: Iterable[Status], is_served: bool) -> str:
+    """Return how the statuses contradict the client, or an empty string."""
+    views = [group_of(status, group) for status in statuses if any(g["name"] == group for g in status["groups"])]
+    phases = [view["phase"] for view in views]
+    if not is_served and any(phase in _IN_TRANSITION for phase in phases):
+        return f"{group} is still {phases}: {[view['reason'] for view in views]}"
+    if any(phase in _SERVING for phase in phases) != is_served:
+        seen = "is served" if is_served else "gets no answer"
+        return f"the client of {group} {seen}, and status says {phases}: {[view['reason'] for view in views]}"
+    return ""
+
+
+def check_data(world: World, serving: Mapping[str, list[str]]) -> None:
+    """Every acknowledged write of a group that serves is served, is in quarantine, or was announced as lost."""
+    for workload in world.workloads:
+        if serving[workload.name] and (missing := _missing(world, workload, serving[workload.name], world.losses)):
+            raise Violation(missing)
+
+
+def check_nothing_discarded(world: World) -> None:
+    """With every node back, even an announced loss is in quarantine, because no disk was destroyed."""
+    for workload in world.workloads:
+
+        def missing(workload: Workload = workload) -> str:
+            sites = workload.serving_sites(time.time() - OBSERVATION)
+            found = _missing(world, workload, sites, (), workload.offline_writes) if sites else None
+            return f"{workload.name} does not answer" if found is None else found
+
+        eventually(missing, "the data was not complete", timeout=30)
+    world.losses.clear()
+
+
+def check_one_holder(world: World, since: float) -> None:
+    """No program and no disk was on two nodes at once, unless a mistaken command allowed it."""
+    world.lab.holders.wait_look(time.monotonic())
+    for thing, overlap in world.lab.holders.overlaps(since):
+        if not any(begin <= overlap.start and overlap.end <= end for begin, end in world.split_brains):
+            raise Violation(f"{thing} was on two nodes at once: {overlap}")
+
+
+def unexcused(missing: Iterable[int], writes: Mapping[int, Write], losses: Iterable[AnnouncedLoss]) -> list[int]:
+    """Return the missing numbers that no announced loss covers. Data from before the clients is never covered."""
+    losses = list(losses)
+
+    def is_covered(write: Write | None) -> bool:
+        return write is not None and any(write.acknowledged >= x.after and write.requested <= x.until for x in losses)
+
+    return sorted(number for number in missing if not is_covered(writes.get(number)))
+
+
+def _missing(
+    world: World, workload: Workload, sites: Iterable[str], losses: Iterable[AnnouncedLoss], extra: Iterable[int] = ()
+) -> str | None:
+    """Describe the writes that are nowhere. Returns None if the service stopped answering meanwhile."""
+    writes = workload.writes()
+    missing = {*INITIAL, *writes, *extra}
+    for site in sites:
+        if (served := workload.served(site)) is None:
+            return None
+        missing -= served
+    own_losses = [loss for loss in losses if loss.group == workload.name]
+    if unexcused(missing, writes, own_losses):
+        missing -= world.quarantined(workload)
+    if lost := unexcused(missing, writes, own_losses):
+        times = [time.strftime("%T", time.gmtime(writes[n].acknowledged)) for n in (lost[0], lost[-1]) if n in writes]
+        return f"{len(lost)} acknowledged writes of {workload.name} are nowhere: {lost[0]} to {lost[-1]} {times}"
+    return ""

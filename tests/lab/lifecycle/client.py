@@ -1,0 +1,89 @@
+"""The client of the life-cycle test.
+
+``client.py write LOG FIRST URL`` writes consecutive numbers until it is killed, and appends a line to LOG for each
+acknowledged one: the number and the wall-clock times of the request and of the answer. ``client.py read URL`` prints
+the numbers that the service has. A URL is ``files://ADDRESS:PORT`` or ``postgresql://USER:PASSWORD@ADDRESS``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass
+from urllib.parse import urlsplit
+
+INTERVAL = 0.1
+"""Seconds between two writes."""
+TIMEOUT = 1.0
+"""Seconds after which the client gives a connection up. This bounds the error of the downtime that it measures."""
+LIFETIME = 6 * 3600.0
+"""Seconds after which a client ends even if nothing has killed it."""
+
+
+@dataclass(frozen=True)
+class Session:
+    write: Callable[[int], Awaitable[object]]
+    read: Callable[[], Awaitable[list[int]]]
+
+
+@asynccontextmanager
+async def connect(url: str) -> AsyncIterator[Session]:
+    if url.startswith("postgresql:"):
+        import asyncpg
+
+        database = await asyncpg.connect(url)
+
+        async def select() -> list[int]:
+            return [row[0] for row in await database.fetch("select n from journal")]
+
+        try:
+            yield Session(lambda number: database.execute("insert into journal values ($1)", number), select)
+        finally:
+            database.terminate()
+        return
+
+    place = urlsplit(url)
+    reader, writer = await asyncio.open_connection(place.hostname, place.port, limit=1 << 26)
+
+    async def request(line: bytes) -> bytes:
+        writer.write(line)
+        return await reader.readuntil(b"\n")
+
+    async def read() -> list[int]:
+        return [*map(int, (await request(b"read\n")).split())]
+
+    try:
+        yield Session(lambda number: request(b"%d\n" % number), read)
+    finally:
+        writer.transport.abort()
+
+
+async def write_forever(log: str, number: int, url: str) -> None:
+    end = time.monotonic() + LIFETIME
+    with open(log, "a", buffering=1) as acknowledged:  # noqa: ASYNC230  # This process has nothing else to do.
+        while time.monotonic() < end:
+            with suppress(Exception):  # Any failure means that the write was not acknowledged.
+                async with AsyncExitStack() as stack:
+                    session = await asyncio.wait_for(stack.enter_async_context(connect(url)), TIMEOUT)
+                    while time.monotonic() < end:
+                        number += 1
+                        requested = time.time()
+                        await asyncio.wait_for(session.write(number), TIMEOUT)
+                        acknowledged.write(f"{number} {requested:.3f} {time.time():.3f}\n")
+                        await asyncio.sleep(INTERVAL)
+            await asyncio.sleep(INTERVAL)
+
+
+async def print_numbers(url: str) -> None:
+    async with asyncio.timeout(15), connect(url) as session:
+        print(*await session.read())
+
+
+if __name__ == "__main__":
+    if sys.argv[1] == "read":
+        asyncio.run(print_numbers(sys.argv[2]))
+    else:
+        asyncio.run(write_forever(sys.argv[2], int(sys.argv[3]), sys.argv[4]))

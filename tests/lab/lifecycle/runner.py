@@ -1,0 +1,62 @@
+"""Runs steps on one cluster and applies the checks after each."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from random import Random
+
+from hasys.lab.shell import LabError
+from tests.lab.lifecycle import checks, steps
+from tests.lab.lifecycle.steps import STEPS, Step
+from tests.lab.lifecycle.topologies import Topology
+from tests.lab.lifecycle.world import World, running_world
+
+
+def run(
+    topology: Topology, kinds: Sequence[str], seed: int, *, seconds: float = 0.0, script: Sequence[str] = (),
+    log: Callable[[str], None] = print, records: Path | None = None,
+) -> int:  # fmt: skip
+    """Run the steps of ``script``, then random ones for ``seconds``, and restore the cluster at the end.
+
+    The seed decides the steps and their targets, not how processes interleave. Returns the number of steps. Raises
+    ``AssertionError``, ``TimeoutError`` or ``LabError`` at a violation, after it has saved the logs in ``records``.
+    """
+    chance, count = Random(seed), 0
+    with running_world(topology, kinds, log) as world:
+        began = time.monotonic()
+        try:
+            steps.restore(world, chance)
+            for count, step in enumerate(_schedule(world, chance, script, seconds), start=1):
+                log(f"step {count}: {step.name}")
+                step.run(world, chance)
+                checks.check_data(world, checks.check_status(world))
+                checks.check_one_holder(world, began)
+        except (AssertionError, TimeoutError, LabError):
+            if records is not None:
+                _save_records(world, records)
+            raise
+    return count
+
+
+def _schedule(world: World, chance: Random, script: Sequence[str], seconds: float) -> Iterator[Step]:
+    yield from (STEPS[name] for name in script)
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        yield steps.draw(world, chance)
+    yield STEPS["restore"]
+
+
+def _save_records(world: World, directory: Path) -> None:
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
+    data = world.lab.record.data
+    for file in (*data.glob("*.log"), *data.glob("acknowledged-*")):
+        shutil.copy(file, directory)
+    for file in data.glob("*/var-log-postgresql/*.log"):
+        shutil.copy(file, directory / f"{file.parents[1].name}-{file.name}")
+    for node in world.powered(world.cluster.nodes):
+        commands = (("status",), ("directory", "status"), ("get", "postgresqls"), ("events", "--limit", "300"))
+        (directory / f"{node}.status").write_text("\n".join(world.output(node, *argv) for argv in commands))

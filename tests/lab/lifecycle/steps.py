@@ -1,0 +1,408 @@
+"""The faults and operator commands of the life-cycle test.
+
+A step declares when it is possible and how often it is drawn. Faults stay in force until ``restore``, so later steps
+meet a degraded cluster. A command may be refused; it may never lose data.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from random import Random
+
+from hasys.lab.cluster import group_of, runs
+from hasys.lab.feed import Status
+from hasys.lab.shell import LabError, until
+from tests.lab.lifecycle import checks
+from tests.lab.lifecycle.checks import Violation, eventually
+from tests.lab.lifecycle.topologies import DR_NODE, DR_SITE
+from tests.lab.lifecycle.workloads import Directory, PostgreSQL, Workload
+from tests.lab.lifecycle.world import AnnouncedLoss, World
+
+OUTAGE = 20.0
+"""Seconds for which a total outage lasts: long enough that it must have raised an alert."""
+_OFFLINE_NUMBERS = 9 * 10**9
+_ANNOUNCED = re.compile(r"(\w+) starts [^;\n]*; (?:lost is everything after (\S+ \S+) UTC|.*unknown amount)")
+_HEALTHY_REPLICAS = {"Primary", "Writing", "InStep", "Following"}
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    name: str
+    weight: int
+    is_possible: Callable[[World], bool]
+    run: Callable[[World, Random], None]
+
+
+STEPS: dict[str, Step] = {}
+
+
+def _step(weight: int, when: Callable[[World], object] = lambda world: True) -> Callable:
+    def register(function: Callable[[World, Random], None]) -> Callable[[World, Random], None]:
+        name = function.__name__.replace("_", "-")
+        STEPS[name] = Step(name, weight, lambda world: bool(when(world)), function)
+        return function
+
+    return register
+
+
+def draw(world: World, chance: Random) -> Step:
+    """Choose the next step among those that are possible now."""
+    possible = [step for step in STEPS.values() if step.is_possible(world)]
+    return chance.choices(possible, [step.weight for step in possible])[0]
+
+
+def _is_intact(world: World) -> bool:
+    return len(world.powered()) == len(world.cluster.members) and not world.isolated
+
+
+def _has_terminal(world: World) -> bool:
+    return bool(world.powered(world.cluster.nodes))
+
+
+def _terminal(world: World, chance: Random) -> str:
+    """Choose the node on which the administrator types."""
+    return chance.choice(world.powered(world.cluster.nodes))
+
+
+# Faults.
+
+
+@_step(4, World.powered)
+def power_loss(world: World, chance: Random) -> None:
+    _power_off(world, [chance.choice(world.powered())])
+
+
+@_step(2, _has_terminal)
+def shutdown(world: World, chance: Random) -> None:
+    _shut_down(world, _terminal(world, chance))
+
+
+@_step(4, lambda world: len(world.powered()) < len(world.cluster.members) and not world.isolated)
+def power_on(world: World, chance: Random) -> None:
+    _power_on(world, [chance.choice([name for name in world.cluster.members if name not in world.powered()])])
+
+
+@_step(3, _has_terminal)
+def kill_process(world: World, chance: Random) -> None:
+    node, role = _terminal(world, chance), chance.choice(("store", "agent", "guard", "hasys.directories", "postgres"))
+    world.log(f"    kill {role} on {node}")
+    with suppress(LabError):  # Not every node runs every program.
+        world.cluster.machine(node).kill(role)
+
+
+@_step(3, _is_intact)
+def partition(world: World, chance: Random) -> None:
+    _isolate(world, chance.choice(world.cluster.members))
+
+
+@_step(1, _is_intact)
+def blackout(world: World, chance: Random) -> None:
+    """Every member loses power, and they return in any order."""
+    members = world.cluster.members
+    _power_off(world, chance.sample(members, len(members)))
+    time.sleep(OUTAGE)
+    _power_on(world, chance.sample(members, len(members)))
+    restore(world, chance)
+
+
+@_step(1, lambda world: _is_intact(world) and world.topology.witness)
+def majority_loss(world: World, chance: Random) -> None:
+    restore(world, chance)
+    status = world.leading_status()
+    voters = [node["name"] for node in status["nodes"] if node["role"] != "Observer"] if status else []
+    _power_off(world, chance.sample(voters, len(voters) - len(voters) // 2))
+    time.sleep(OUTAGE)
+
+
+# Commands. Their targets are random, so many of them are mistaken.
+
+
+@_step(5, _has_terminal)
+def switchover(world: World, chance: Random) -> None:
+    workload = chance.choice(world.workloads)
+    target = chance.choice(workload.nodes)
+    world.command(_terminal(world, chance), "switchover", workload.name, "--to", target, "--timeout", "90s")
+
+
+@_step(2, _has_terminal)
+def stop_and_start(world: World, chance: Random) -> None:
+    workload, node = chance.choice(world.workloads), _terminal(world, chance)
+    if world.command(node, "stop", workload.name).status:
+        return
+    if world.command(node, "start", workload.name, "--to", chance.choice(workload.nodes)).status:
+        world.command(node, "start", workload.name)
+
+
+@_step(1, _has_terminal)
+def drain(world: World, chance: Random) -> None:
+    node = chance.choice(world.cluster.nodes)
+    world.drained.add(node)
+    world.command(_terminal(world, chance), "drain", node, "--timeout", "90s")
+
+
+@_step(1, lambda world: _has_terminal(world) and world.workload(Directory.name))
+def compare(world: World, chance: Random) -> None:
+    world.command(_terminal(world, chance), "directory", "compare", f"{Directory.name}/data", "--timeout", "60s")
+
+
+@_step(2, lambda world: _has_terminal(world) and world.topology.witness)
+def forced_failover(world: World, chance: Random) -> None:
+    """Without ``--accept-loss`` the command announces no loss, so it must refuse a replica that is behind."""
+    workload, accepts_loss = chance.choice(world.workloads), chance.random() < 0.5
+    target = chance.choice(workload.nodes)
+    terminal = next((name for name, status in world.statuses().items() if status["cluster"]["quorum"]), "")
+    if terminal not in world.cluster.nodes:
+        return  # Without a majority the command would be a mistake that hasys cannot detect.
+    options = ("--force", "--yes", "--timeout", "60s", *(("--accept-loss",) if accepts_loss else ()))
+    world.command(terminal, "failover", workload.name, "--to", target, *options)
+    if accepts_loss:
+        world.losses.append(AnnouncedLoss(workload.name, world.whole_at - 60, time.time()))
+
+
+@_step(2, lambda world: _is_intact(world) and not world.topology.witness)
+def manual_failover(world: World, chance: Random) -> None:
+    """Of two nodes one is lost, and the administrator moves its groups as the manual says."""
+    restore(world, chance)
+    lost, survivor = chance.sample(world.cluster.nodes, 2)
+    groups = [workload.name for workload in world.workloads if world.active(workload.name) == lost]
+    _power_off(world, [lost])
+    until(lambda: (s := world.status(survivor)) and not s["cluster"]["quorum"], 30, "the survivor to notice")
+    for group in groups:
+        world.command(survivor, "failover", group, "--force", "--to", survivor, "--yes")
+    _observe(world)
+    restore(world, chance)
+
+
+@_step(1, _is_intact)
+def delete_and_apply(world: World, chance: Random) -> None:
+    """A group is deleted and created again, from the data of its last Active."""
+    restore(world, chance)
+    workload = chance.choice(world.workloads)
+    if (active := world.active(workload.name)) in ("n1", "n2"):
+        world.command(active, "delete", "group", workload.name)
+        world.command(active, "apply", "-f", "-", feed=workload.manifest(first_copy=active))
+        restore(world, chance)
+
+
+# Work that is done while hasys is stopped.
+
+
+@_step(3, lambda world: _is_intact(world) and world.workload(Directory.name))
+def offline_edit(world: World, chance: Random) -> None:
+    """A stray program overwrites an old file on a Standby, and the group then moves there."""
+    workload = world.workload(Directory.name)
+    assert isinstance(workload, Directory)
+    restore(world, chance)
+    if not (standby := _standby(world, workload)):
+        return
+    _shut_down(world, standby)
+    number = _offline_number(workload)
+    (workload.on_disk(standby) / f"journal.{chance.choice((0, 1, 2))}").write_text(f"{number}\n")
+    workload.offline_writes.add(number)
+    restore(world, chance)
+    world.command(standby, "switchover", workload.name, "--to", standby)
+
+
+@_step(2, lambda world: _is_intact(world) and world.workload(PostgreSQL.name))
+def offline_promotion(world: World, chance: Random) -> None:
+    """A DBA stops hasys on a standby, promotes the server by hand and writes to it."""
+    workload = world.workload(PostgreSQL.name)
+    assert isinstance(workload, PostgreSQL)
+    restore(world, chance)
+    if not (standby := _standby(world, workload)):
+        return
+    machine, number = world.cluster.machine(standby), _offline_number(workload)
+    (machine.root / "run/halt").touch()
+    machine.kill("node", signal.SIGTERM)
+    until(lambda: not machine.processes("hasys"), 90, f"hasys on {standby} to stop")
+    try:
+        workload.control(machine, "start")
+        workload.control(machine, "promote")
+        workload.sql(machine, f"set synchronous_commit = local; insert into journal values ({number})")
+        workload.offline_writes.add(number)
+        workload.control(machine, "stop")
+    except LabError as error:
+        world.log(f"    prevented: {error}")
+    _power_off(world, [standby])
+    restore(world, chance)
+
+
+# Sites.
+
+
+def _serves_at_home(world: World) -> bool:
+    if not (world.topology.has_dr_site and _is_intact(world)):
+        return False
+    status = world.leading_status()
+    return status is not None and status["cluster"]["home"] != DR_SITE
+
+
+@_step(4, lambda world: world.topology.has_dr_site and _has_terminal(world))
+def site_move(world: World, chance: Random) -> None:
+    _move_site(world, _terminal(world, chance), chance.choice((DR_SITE, "n1", "n2")))
+
+
+@_step(4, _serves_at_home)
+def disaster(world: World, chance: Random) -> None:
+    """The first site is lost and the DR site takes over. The administrator moves back as soon as the first returns."""
+    restore(world, chance)
+    home = world.topology.home
+    _power_off(world, chance.sample(home, len(home)))
+    _recover_at_dr_site(world)
+    _observe(world)
+    _power_on(world, chance.sample(home, len(home)))
+    eventually(lambda: _members_not_ready(world.status(DR_NODE)), "the first site did not rejoin")
+    _move_site(world, DR_NODE, chance.choice(("n1", "n2")))
+    _observe(world)
+    restore(world, chance)
+
+
+@_step(3, _serves_at_home)
+def mistaken_recovery(world: World, chance: Random) -> None:
+    """Only the WAN link is down, but the administrator declares a disaster. One of the sites then has to yield."""
+    restore(world, chance)
+    began = time.monotonic()
+    world.split_brains.append((began, float("inf")))
+    _isolate(world, DR_NODE)
+    _recover_at_dr_site(world)
+    since = time.time()
+    replicated = [workload for workload in world.workloads if workload.is_replicated]
+    eventually(
+        lambda: ", ".join(w.name for w in replicated if "dr" not in w.serving_sites(since)), "the DR site did not serve"
+    )
+    _heal(world)
+    eventually(lambda: "" if (s := world.status("n1")) and s["cluster"]["rival"] else "none", "no status named a rival")
+    world.command("n1", "site", "yield", chance.choice((DR_SITE, "n1")), "--yes", timeout=400)
+    restore(world, chance)
+    world.split_brains[-1] = began, time.monotonic()
+
+
+def _recover_at_dr_site(world: World) -> None:
+    eventually(lambda: "a leader" if (s := world.status(DR_NODE)) and s["cluster"]["quorum"] else "", "dr1 still heard")
+    options = ("--config", world.config(DR_NODE), "--yes", "--others-are-off")
+    done = world.command(DR_NODE, "site", "recover", *options)
+    if done.status:
+        raise Violation(f"site recover failed: {done.err}")
+    for group, moment in _ANNOUNCED.findall(done.err):
+        after = datetime.fromisoformat(f"{moment}+00:00").timestamp() if moment else 0.0
+        world.losses.append(AnnouncedLoss(group, after, time.time()))
+
+
+def _move_site(world: World, terminal: str, destination: str) -> None:
+    world.command(terminal, "site", "move", destination, "--yes", "--stop-time", "60s", "--timeout", "90s", timeout=400)
+
+
+# The way back.
+
+
+@_step(6, lambda world: not _is_intact(world) or world.drained)
+def restore(world: World, chance: Random) -> None:
+    """End every fault, follow the advice of the status, and require full redundancy and all data."""
+    _heal(world)
+    off = [name for name in world.cluster.members if name not in world.powered()]
+    _power_on(world, chance.sample(off, len(off)))
+    eventually(lambda: _repair(world), "the cluster did not become healthy", timeout=240)
+    world.whole_at = time.time()
+    checks.check_nothing_discarded(world)
+
+
+def _repair(world: World) -> str:
+    """Return what is still unhealthy, after typing the command that the manual gives for it, if there is one."""
+    status = world.leading_status()
+    if status is None:
+        return "no majority"
+    terminal, cluster = "n1", status["cluster"]
+    if cluster["rival"] or cluster["heir"]:
+        return f"the sites disagree: {cluster}"
+    if cluster["behind"]:
+        _move_site(world, terminal, cluster["home"] or "n1")
+        return "some members are behind"
+    for node in sorted(world.drained):
+        if not world.command(terminal, "undrain", node).status:
+            world.drained.remove(node)
+    if not_ready := _members_not_ready(status):
+        return not_ready
+    for workload in world.workloads:
+        group = next((group for group in status["groups"] if group["name"] == workload.name), None)
+        if group is None:
+            return f"{workload.name} does not exist"
+        if group["stopped"]:
+            world.command(terminal, "start", workload.name)
+        elif group["phase"] == "Failed":
+            world.command(terminal, "retry", workload.name)
+        elif not group["active"] and cluster["home"] == DR_SITE and DR_NODE not in workload.nodes:
+            world.command(terminal, "switchover", workload.name, "--to", "n1")
+        if not runs(status, workload.name):
+            return f"{workload.name} is {group['phase']}: {group['reason']}"
+        replicas = _replicas(world, status, workload)
+        if workload.is_replicated and (len(replicas) < len(workload.nodes) or {*replicas.values()} - _HEALTHY_REPLICAS):
+            return f"the replicas of {workload.name} are {replicas}"
+        if workload.is_replicated and group["active"] != DR_NODE and "InStep" not in replicas.values():
+            return f"no replica of {workload.name} is in sync: {replicas}"
+    return ""
+
+
+def _replicas(world: World, status: Status, workload: Workload) -> dict[str, str]:
+    """Return the state of each node's replica."""
+    if isinstance(workload, PostgreSQL):
+        with suppress(LabError, LookupError):
+            found = json.loads(world.cluster.hasys("get", "postgresql/service", "-g", workload.name, "-o", "json"))
+            return {node: replica["state"] for node, replica in found["status"]["copies"].items()}
+        return {}
+    resources = group_of(status, workload.name)["resources"]
+    return {replica["node"]: replica["state"] for resource in resources for replica in resource.get("copies", ())}
+
+
+def _members_not_ready(status: Status | None) -> str:
+    if status is None or not status["cluster"]["quorum"]:
+        return "no majority"
+    return ", ".join(f"{node['name']} is {node['state']}" for node in status["nodes"] if node["state"] != "Ready")
+
+
+def _observe(world: World) -> None:
+    """Apply the checks in the middle of a step."""
+    checks.check_data(world, checks.check_status(world))
+
+
+def _standby(world: World, workload: Workload) -> str:
+    return {"n1": "n2", "n2": "n1"}.get(world.active(workload.name), "")
+
+
+def _offline_number(workload: Workload) -> int:
+    return _OFFLINE_NUMBERS + len(workload.offline_writes)
+
+
+def _power_off(world: World, names: list[str]) -> None:
+    world.log(f"    power off {', '.join(names)}")
+    for name in names:
+        world.lab.power_off(name)
+
+
+def _power_on(world: World, names: list[str]) -> None:
+    for name in names:
+        world.log(f"    power on {name}")
+        world.lab.power_on(name)
+
+
+def _shut_down(world: World, node: str) -> None:
+    world.log(f"    shut down {node}")
+    until(lambda: world.cluster.machine(node).processes("agent"), 60, f"{node} to have booted")
+    world.lab.shutdown(node, "node", timeout=180)
+
+
+def _isolate(world: World, member: str) -> None:
+    world.log(f"    isolate {member}")
+    world.isolated.add(member)
+    world.lab.partition([member], [name for name in world.cluster.members if name != member])
+
+
+def _heal(world: World) -> None:
+    world.isolated.clear()
+    world.lab.heal()

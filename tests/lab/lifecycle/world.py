@@ -1,0 +1,152 @@
+"""A running cluster with its workloads, and what the test knows about it: faults in force and announced losses."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from hasys.lab.cluster import group_of
+from hasys.lab.feed import Status
+from hasys.lab.shell import LabError
+from tests.lab.lifecycle.topologies import Topology
+from tests.lab.lifecycle.workloads import WORKLOADS, Workload, is_supported
+from tests.lab.typist import Typed, typed
+from tests.lab.watched import Cluster, Lab
+
+EXPORTS = Path("/run/exports")
+"""Where a node exports its quarantine entries. Each machine of the lab has its own /run."""
+
+
+@dataclass(frozen=True, slots=True)
+class AnnouncedLoss:
+    """A command said beforehand that a group loses the writes acknowledged between two wall-clock times."""
+
+    group: str
+    after: float
+    until: float
+
+
+@dataclass
+class World:
+    cluster: Cluster
+    topology: Topology
+    workloads: Sequence[Workload]
+    log: Callable[[str], None]
+    isolated: set[str] = field(default_factory=set)
+    """The members that a partition separates from the others."""
+    drained: set[str] = field(default_factory=set)
+    losses: list[AnnouncedLoss] = field(default_factory=list)
+    split_brains: list[tuple[float, float]] = field(default_factory=list)
+    """The monotonic intervals in which a mistaken command allowed two sites to serve."""
+    whole_at: float = field(default_factory=time.time)
+    """The last wall-clock time at which every replica was known to be in sync."""
+    _quarantined: dict[tuple[str, str], tuple[str, set[int]]] = field(default_factory=dict)
+
+    @property
+    def lab(self) -> Lab:
+        return self.cluster.lab
+
+    def powered(self, names: Sequence[str] | None = None) -> list[str]:
+        """Return those of ``names``, by default of all members, that are switched on."""
+        return [name for name in (self.cluster.members if names is None else names) if self.cluster.machine(name).on]
+
+    def workload(self, name: str) -> Workload | None:
+        return next((workload for workload in self.workloads if workload.name == name), None)
+
+    def command(self, node: str, *argv: str, timeout: float = 200.0, feed: str | None = None) -> Typed:
+        """Run a hasys command on a member as its administrator, and log the outcome."""
+        done = self._run(node, *argv, timeout=timeout, feed=feed)
+        self.log(
+            f"    {node}# hasys {' '.join(argv)} -> {done.status}: {' '.join((done.err + done.out).split())[:500]}"
+        )
+        return done
+
+    def output(self, node: str, *argv: str) -> str:
+        """Return whatever a command prints, for the records of a violation."""
+        try:
+            done = self._run(node, *argv, timeout=30)
+        except (TimeoutError, LabError) as error:
+            return str(error)
+        return done.out + done.err
+
+    def config(self, node: str) -> str:
+        return str(self.cluster.folder / node / "node.yaml")
+
+    def status(self, node: str) -> Status | None:
+        """Return the status that an administrator sees on a member, or None if there is none."""
+        with suppress(TimeoutError, LabError, ValueError):
+            return json.loads(self._run(node, "status", "-o", "json", timeout=30).out)
+        return None
+
+    def statuses(self) -> dict[str, Status]:
+        """Return the status on each side of a partition. Without a majority, every member has a view of its own."""
+        found: dict[str, Status] = {}
+        for side in (self.isolated, set(self.cluster.members) - self.isolated):
+            for name in self.powered(sorted(side)):
+                if status := self.status(name):
+                    found[name] = status
+                    if status["cluster"]["quorum"] and not status["cluster"]["rival"]:
+                        break
+        return found
+
+    def leading_status(self) -> Status | None:
+        return next((status for status in self.statuses().values() if status["cluster"]["quorum"]), None)
+
+    def active(self, group: str) -> str:
+        """Return the Active of a group, or an empty string if no majority names one."""
+        status = self.leading_status()
+        return group_of(status, group)["active"] if status else ""
+
+    def quarantined(self, workload: Workload) -> set[int]:
+        """Return the numbers that an administrator can recover with ``hasys quarantine``, on all nodes so far."""
+        for node in self.powered(workload.nodes):
+            listing = self._run(node, "quarantine", "list", "-o", "json", "--config", self.config(node))
+            if listing.status:
+                raise LabError(f"hasys quarantine list on {node}: {listing.err}")
+            listed = {entry["id"]: entry for entry in json.loads(listing.out) if entry["state"] == "Complete"}
+            for key in [key for key in self._quarantined if key[0] == node and key[1] not in listed]:
+                del self._quarantined[key]
+            for entry_id, entry in listed.items():
+                if entry["group"] == workload.name and (node, entry_id) not in self._quarantined:
+                    numbers = self._export(workload, node, entry_id)
+                    self.log(f"    {node} quarantined {len(numbers)} numbers of {workload.name}: {entry['reason']}")
+                    self._quarantined[node, entry_id] = workload.name, numbers
+        return set().union(*(numbers for group, numbers in self._quarantined.values() if group == workload.name))
+
+    def _export(self, workload: Workload, node: str, entry_id: str) -> set[int]:
+        machine, export = self.cluster.machine(node), EXPORTS / entry_id
+        machine.run("mkdir", "-p", str(EXPORTS))
+        done = self._run(node, "quarantine", "export", entry_id, str(export), "--config", self.config(node))
+        if done.status:
+            raise LabError(f"hasys quarantine export on {node}: {done.err}")
+        try:
+            return workload.read_export(machine, export)
+        finally:
+            machine.run("rm", "-rf", str(export))
+
+    def _run(self, node: str, *argv: str, timeout: float = 120.0, feed: str | None = None) -> Typed:
+        context = ("--context", str(self.cluster.client_settings))
+        return typed(self.cluster.machine(node), (*context, *argv), feed, timeout)
+
+
+@contextmanager
+def running_world(topology: Topology, kinds: Sequence[str], log: Callable[[str], None]) -> Iterator[World]:
+    """Start a cluster with one group for each of ``kinds`` that the topology supports, and their clients."""
+    with Lab() as lab:
+        cluster = Cluster(
+            lab, witness=topology.witness, observers=topology.observers, profile=topology.profile,
+            options=topology.options,
+        )  # fmt: skip
+        cluster.start()
+        workloads = [WORKLOADS[kind](cluster, topology) for kind in kinds if is_supported(kind, topology)]
+        for workload in workloads:
+            workload.prepare()
+        cluster.wait_ready(90)
+        cluster.apply("".join(workload.manifest() for workload in workloads))
+        for workload in workloads:
+            workload.start_clients()
+        yield World(cluster, topology, workloads, log)
