@@ -19,7 +19,7 @@ from hasys.postgresql.leading import Leading
 from hasys.postgresql.port import Book, Peer, Standing, State
 from hasys.postgresql.server import Server
 from hasys.postgresql.settings import ROLE, Settings
-from hasys.postgresql.sql import Unanswered
+from hasys.postgresql.sql import Session, Unanswered
 from hasys.postgresql.writes import Writes
 from hasys.resources.port import Permanent, Temporary
 from hasys.resources.service import Ending, Home, StartFailed
@@ -131,8 +131,6 @@ class Copy:
         if force or self.hangs or not server.runs():
             await server.kill(but_hanging=True)
         else:
-            if self.standing.state is State.PRIMARY:
-                await self._write_back()
             await server.stop(STOP)
         self._here.writes.forget()
         self._here.become(State.STOPPED)
@@ -147,9 +145,14 @@ class Copy:
         await here.cluster.threads.run(here.settings.leave)  # last: from then on it may be started
         await here.cluster.threads.run(disk.mark, here.cluster, Note.NONE)
 
-    async def _write_back(self) -> None:
-        """While it still serves: its stop is shorter for that."""
-        try:
-            await self._here.server.session.ask("checkpoint", within=STOP)
-        except Unanswered:
+    async def checkpoint(self) -> None:
+        """Write the dirty buffers of a primary that still serves, which shortens its stop. May overlap :meth:`lead`."""
+        if self.standing.state is not State.PRIMARY or self.hangs:
             return
+        session = Session(self._here.cluster)
+        try:
+            await session.ask("checkpoint", within=STOP)
+        except Unanswered:
+            return  # the shutdown checkpoint does the work
+        finally:
+            session.close()

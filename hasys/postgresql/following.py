@@ -18,9 +18,9 @@ from hasys.postgresql.locales import unknown
 from hasys.postgresql.overridden import come_last, is_overridden
 from hasys.postgresql.port import Book, Peer, State
 from hasys.postgresql.room import wanting
-from hasys.postgresql.server import why
 from hasys.postgresql.source import NoAnswer, Source
 from hasys.postgresql.sql import Unanswered
+from hasys.postgresql.upkeep import refresh_standby
 from hasys.resources.port import Permanent, Temporary
 from hasys.resources.service import StartFailed
 
@@ -264,6 +264,7 @@ class Following:
             if await is_overridden(here.server, here.settings, "primary_conninfo"):
                 await come_last(here.server, here.settings)
             self._typo, self._typo_at = await typos.pass_typos(here.server, here.settings), now
+            await refresh_standby(here)
         streams = receiver != 0 and receiver == self._receiver  # one that is refused has gone by the next look
         self._receiver = receiver
         if streams:
@@ -329,7 +330,7 @@ class Following:
             return
         await come_last(here.server, here.settings)  # another tool rewrote the user's file
         if self._book.record.partner != here.node:
-            words = why(here.server.words())
+            words = await here.server.last_error()
             message = f"does not stream from {peer.name} yet{': ' if words else ''}{words}"
             if _DIGITS.sub("", message) != _DIGITS.sub("", here.standing.message):  # of processes and positions
                 here.become(State.STARTING, message)
