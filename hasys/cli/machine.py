@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys import cgroup
-from hasys.cli import surroundings
+from hasys.cli import surroundings, systemd
 from hasys.cli.home import present, stranger
 from hasys.config import NodeConfig, Watchdog, endpoint
 from hasys.guard.arbiter import File, Seat
@@ -166,6 +166,9 @@ def cgroups() -> Finding:
         # Mounting a hierarchy by hand would not help: a systemd on cgroup v1 puts no unit into it.
         mend = "boot with the kernel option systemd.unified_cgroup_hierarchy=1"
         return Finding(BAD, "cgroup v2", "not mounted", mend)
+    if systemd.BOOTED.is_dir() and not (found / "init.scope").is_dir():
+        unused = f"systemd does not use {found}, so a SystemdUnit cannot be fenced"
+        return Finding(WARN, "cgroup v2", unused, "boot with the kernel option systemd.unified_cgroup_hierarchy=1")
     writable = os.access(found, os.W_OK)
     mend = "" if writable else "mount it read-write (containers: --privileged or --cgroupns=private)"
     return Finding(GOOD if writable else BAD, "cgroup v2", f"{found}{'' if writable else ' is read-only'}", mend)

@@ -215,3 +215,13 @@ def test_ports_of_directories_are_looked_at_before_the_first_copy_has_come(folde
     assert not keeps_copies(config)
     (tmp_path / "run" / "directories").mkdir(parents=True)  # its worker waits for a writer
     assert keeps_copies(config)
+
+
+def test_a_cgroup_hierarchy_that_systemd_does_not_use_is_pointed_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("hasys.cgroup.mount", lambda: tmp_path)
+    monkeypatch.setattr("hasys.cli.systemd.BOOTED", tmp_path)
+    assert machine.cgroups().state == machine.WARN
+    (tmp_path / "init.scope").mkdir()
+    assert machine.cgroups().state == machine.GOOD
