@@ -17,7 +17,7 @@ from typing import Any
 from hasys.lab.feed import Status, StatusFeed, holds
 from hasys.lab.lab import Lab
 from hasys.lab.machine import Machine
-from hasys.lab.shell import LabError, run
+from hasys.lab.shell import LabError, run, until
 
 READY = 30.0
 """Seconds within which a whole cluster must be ready; far above what it takes, so that only a fault reaches it."""
@@ -83,6 +83,56 @@ class Cluster:
         self._repair()
         self.wait_ready(timeout)
 
+    def settle(self, group: str, *, redundant: bool = True, timeout: float = 2 * READY) -> str:
+        """Undo all faults as :meth:`restore` does, then call :meth:`wait_settled`."""
+        self._repair()
+        return self.wait_settled(group, redundant=redundant, timeout=timeout)
+
+    def wait_settled(self, group: str, *, redundant: bool = True, timeout: float = 2 * READY) -> str:
+        """Wait until the cluster can survive the next fault, and return the group's Active node.
+
+        A single status must show every member ready and the group running (and redundant, if ``redundant``). Every
+        voter must also have caught up, because the majority may need it after the next fault.
+        """
+        what = f"every member to be ready and {group} to " + ("be redundant" if redundant else "run")
+        status = self.wait_now(
+            lambda s: is_ready(s) and runs(s, group) and (not redundant or group_of(s, group)["redundant"]),
+            timeout,
+            what,
+        )
+        until(self._all_vote, timeout, "every voter to follow or to lead")
+        return str(group_of(status, group)["active"])
+
+    def _all_vote(self) -> bool:
+        """Return whether every voter's store is reachable and up to date."""
+        try:
+            members = json.loads(self.hasys("member", "list", "-o", "json"))["members"]
+        except CommandFailed:  # there is no majority at the moment
+            return False
+        return all(m["state"] in ("Leader", "Follower") for m in members if m["role"] != "Observer")
+
+    def make_leader(self, wanted: str, group: str, *, freeze: bool = False) -> None:
+        """Depose leaders until ``wanted`` leads, and let the cluster settle after each election."""
+        for _ in range(8):
+            leader = self.wait(lambda s: s["cluster"]["leader"], 10, "a leader")["cluster"]["leader"]
+            if leader == wanted:
+                return
+            self.depose(leader, 10, freeze=freeze)
+            self.wait_settled(group)
+        raise LabError(f"{wanted} never led")
+
+    def depose(self, leader: str, timeout: float, *, freeze: bool) -> None:
+        """Kill the leader's store and wait until another member leads.
+
+        With etcd a killed store restarts before its leadership expires. Pass ``freeze`` to suspend it instead.
+        """
+        machine = self.machine(leader)
+        struck = machine.freeze("store") if freeze else machine.kill("store")
+        try:
+            self.wait(lambda s: s["cluster"]["leader"] not in ("", leader), timeout, "another leader")
+        finally:
+            machine.thaw(struck if freeze else ())
+
     def _repair(self) -> None:
         self.lab.heal()
         for name in self.members:
@@ -112,6 +162,15 @@ class Cluster:
         if done.returncode:
             raise CommandFailed(argv, done.returncode, done.stderr or done.stdout)
         return done.stdout
+
+    def on_node(self, name: str, *argv: str) -> subprocess.CompletedProcess[str]:
+        """Run a hasys command on a node, without standard input, and return the result whatever its exit status."""
+        full = self.machine(name).command(*self.command(*argv))
+        return subprocess.run(full, capture_output=True, text=True, timeout=40, check=False, stdin=subprocess.DEVNULL)
+
+    def group(self, name: str) -> dict[str, Any]:
+        """Return one group of the current status. Raises :class:`KeyError`."""
+        return group_of(self.status(), name)
 
     def status(self) -> dict[str, Any]:
         """``hasys status -o json``."""
@@ -236,5 +295,16 @@ def application_manifest(
     spec = {"after": [f"{group}-ip"], "run": {"command": list(command), "stopTimeout": "2s"}, **(extra or {})}
     return (
         f"---\napiVersion: hasys/v1\nkind: Application\nmetadata: {{name: {name}, group: {group}}}\n"
+        f"spec: {json.dumps(spec)}\n"
+    )
+
+
+def disk_manifest(
+    device: str, point: str, name: str = "data", group: str = "web", extra: Mapping[str, Any] | None = None
+) -> str:
+    """Return the manifest of a shared disk. ``extra`` adds fields to its spec."""
+    spec = {"device": device, "mountPoint": point, **(extra or {})}
+    return (
+        f"---\napiVersion: hasys/v1\nkind: SharedDisk\nmetadata: {{name: {name}, group: {group}}}\n"
         f"spec: {json.dumps(spec)}\n"
     )

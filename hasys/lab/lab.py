@@ -18,6 +18,7 @@ from types import TracebackType
 from typing import Self, TypeVar
 
 from hasys.lab import registry
+from hasys.lab.addresses import AddressLog
 from hasys.lab.instruments import Instrument, Probe, Watch
 from hasys.lab.machine import Machine, Spec
 from hasys.lab.registry import Record
@@ -57,7 +58,8 @@ class Lab:
         self.machines: dict[str, Machine] = {}
         self._instruments: list[Instrument] = []
         self._kept = False
-        self._at_close: list[Callable[[], None]] = []
+        self.addresses = AddressLog()
+        self._at_close: list[Callable[[], None]] = [self.addresses.close]
 
     def __enter__(self) -> Self:
         try:
@@ -116,16 +118,19 @@ class Lab:
         return machine
 
     def power_on(self, name: str) -> None:
-        """Switch a machine on."""
+        """Switch a machine on, and log the address events of its kernel."""
         self.machines[name].power_on()
+        self.addresses.follow(name, self.machines[name].netns)
 
     def power_off(self, name: str) -> None:
         """Pull a machine's plug."""
         self.machines[name].power_off()
+        self.addresses.unfollow(name)
 
     def shutdown(self, name: str, role: str, timeout: float = 30.0) -> None:
         """Shut a machine down in order; see :meth:`Machine.shutdown`."""
         self.machines[name].shutdown(role, timeout)
+        self.addresses.unfollow(name)
 
     @property
     def client(self) -> Machine:

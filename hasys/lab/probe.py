@@ -18,10 +18,30 @@ import time
 from contextlib import suppress
 
 from hasys.lab.records import Pacer, Recorder, be_punctual
-from hasys.model.icmp import echo_request
+from hasys.lab.shell import in_netns
+from hasys.model import icmp
+
+checksum, echo_request = icmp.checksum, icmp.echo_request  # earlier versions defined them here
 
 _GIVE_UP = 1.0
 """Seconds after which a GET without an answer is abandoned."""
+
+
+def reach(netns: str, address: str, timeout: float) -> bool:
+    """Send one echo request from a network namespace, and return whether it was answered within ``timeout`` seconds."""
+    v6 = ":" in address
+    family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if v6 else (socket.AF_INET, socket.IPPROTO_ICMP)
+    ident = int.from_bytes(os.urandom(2), "big")
+    with in_netns(netns, lambda: socket.socket(family, socket.SOCK_RAW, protocol)) as s, suppress(OSError):
+        deadline = time.monotonic() + timeout
+        s.sendto(echo_request(128 if v6 else 8, ident, 1), (address, 0))
+        while (left := deadline - time.monotonic()) > 0:
+            s.settimeout(left)
+            data = s.recv(512)
+            message = data if v6 else data[(data[0] & 15) * 4 :]
+            if message[0] == (129 if v6 else 0) and message[4:6] == ident.to_bytes(2, "big"):
+                return True
+    return False
 
 
 class EchoProbe:

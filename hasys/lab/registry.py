@@ -26,6 +26,14 @@ NETNS = Path("/run/netns")
 DIES = 5.0
 """Seconds within which a killed cgroup is empty."""
 
+start_time = started_at
+"""An earlier name of :func:`hasys.procfs.started_at`."""
+
+
+def pids_below(path: Path) -> list[int]:
+    """Return the host pids of the processes in a cgroup and its descendants."""
+    return cgroup.processes(path)
+
 
 def cgroup_mount() -> Path:
     """Where this host has its cgroup v2 tree. Raises :class:`LabError` when there is none."""

@@ -60,6 +60,10 @@ class Screen:
             click.echo(f"{self._stamp()}    status: {line}")
 
 
+Plain = Screen
+"""An earlier name of :class:`Screen`."""
+
+
 class Terminal(Screen):
     """A page that rich redraws: status, the client's strip, the story so far."""
 

@@ -43,6 +43,8 @@ class Outage:
     """Questions never answered."""
     blind: float
     """Longest pause of the probe itself."""
+    recovered: bool = True
+    """Whether an answer arrived after the longest silence."""
 
     @property
     def felt(self) -> float:
@@ -66,6 +68,7 @@ def outage(questions: Sequence[Question], start: float, end: float) -> Outage:
         longest=until - begin,
         begin=begin,
         end=until,
+        recovered=bool(after) or until < edge,
         asked=len(asked),
         lost=sum(q.received is None for q in asked),
         blind=max((b.sent - a.sent for a, b in itertools.pairwise(asked)), default=0.0),

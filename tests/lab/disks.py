@@ -6,25 +6,12 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from hasys.lab.disks import SharedDisk
 from hasys.lab.machine import Machine
 from hasys.lab.shell import run
 from tests.lab.things import file_system
 
-
-class SharedDisk:
-    """A loop device with a fresh ext4, one kernel's. It goes by itself when its last user does."""
-
-    def __init__(self, image: Path, megabytes: int = 64) -> None:
-        self.image = image
-        with image.open("wb") as f:
-            f.truncate(megabytes << 20)
-        run("mkfs.ext4", "-q", str(image))
-        self.device = run("losetup", "--find", "--show", str(image)).strip()
-        self._hold = os.open(self.device, os.O_RDONLY | os.O_CLOEXEC)
-        run("losetup", "--detach", self.device)  # in use: the kernel does it at the last close
-
-    def close(self) -> None:
-        os.close(self._hold)
+__all__ = ["DiskOfTwo", "SharedDisk"]
 
 
 class DiskOfTwo:

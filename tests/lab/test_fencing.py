@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from hasys.lab.powerswitch import PowerSwitch
 from hasys.lab.shell import until
-from tests.lab.powerswitch import PowerSwitch
 from tests.lab.stage import GROUP, Act
 from tests.proofs import proves
 

@@ -2,35 +2,31 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Sequence
 
 from hasys.lab import cluster, lab
-from hasys.lab.cluster import READY, CommandFailed, group_of, hasys_command, is_ready, runs
+from hasys.lab.cluster import CommandFailed, disk_manifest, hasys_command
 from hasys.lab.feed import Status, StatusFeed
 from hasys.lab.machine import Machine
-from hasys.lab.shell import TELLERS, LabError, until
+from hasys.lab.shell import TELLERS, LabError
 from hasys.lab.switch import OBSERVER
 from hasys.netlink import IFF_UP
-from tests.lab.addresses import AddressLog
 from tests.lab.holders import Holders
 from tests.lab.lines import Line, LongSwitch, Way
 from tests.lab.things import things_of
 from tests.lab.typist import Seat, boot, typed
 
+__all__ = ["Cluster", "Lab", "disk_manifest"]
+
 
 class Lab(lab.Lab):
-    """Also keeps what every machine's kernel says of its addresses."""
+    """A lab that also has WAN links and records which machine uses each disk and program."""
 
     def __init__(self) -> None:
         super().__init__()
         self.switch: LongSwitch = LongSwitch(self.record)
         self.on_close(self.switch.close)
-        self.addresses = AddressLog()
         self.holders = Holders(self.machines)
-        self.on_close(self.addresses.close)
         self.on_close(self.holders.close)
         self._boots: dict[str, Sequence[str]] = {}
         """By machine: hasys's words that start with it."""
@@ -47,17 +43,8 @@ class Lab(lab.Lab):
 
     def power_on(self, name: str) -> None:
         super().power_on(name)
-        self.addresses.follow(name, self.machines[name].netns)
         if name in self._boots:
             boot(self.machines[name], self._boots[name])
-
-    def power_off(self, name: str) -> None:
-        super().power_off(name)
-        self.addresses.unfollow(name)
-
-    def shutdown(self, name: str, role: str, timeout: float = 30.0) -> None:
-        super().shutdown(name, role, timeout)
-        self.addresses.unfollow(name)
 
 
 class Cluster(cluster.Cluster):
@@ -116,10 +103,6 @@ class Cluster(cluster.Cluster):
         self.lab.holders.follow(things_of(manifest))
         return super().apply(manifest)
 
-    def group(self, name: str) -> dict[str, Any]:
-        """One group of the status. Raises :class:`KeyError`."""
-        return group_of(self.status(), name)
-
     def _repair(self) -> None:
         """Also what a test that failed half-way left behind: frozen processes, interfaces that it set down."""
         for machine in map(self.machine, self.members):
@@ -127,57 +110,6 @@ class Cluster(cluster.Cluster):
                 machine.thaw(machine.processes())
                 _set_up(machine)
         super()._repair()
-
-    def settle(self, group: str, *, redundant: bool = True) -> str:
-        """As :meth:`restore`, and :meth:`wait_settled`."""
-        self._repair()
-        return self.wait_settled(group, redundant=redundant)
-
-    def wait_settled(self, group: str, *, redundant: bool = True) -> str:
-        """Wait until one and the same status shows every member ready, the group running and, if ``redundant``, that
-        another node could take over, and until every voter votes: the last fault may have been its store's, and a
-        majority may need it at the next. Returns the group's Active node."""
-        what = f"every member to be ready and {group} to " + ("be redundant" if redundant else "run")
-        status = self.wait_now(
-            lambda s: is_ready(s) and runs(s, group) and (not redundant or group_of(s, group)["redundant"]),
-            2 * READY,
-            what,
-        )
-        until(self._all_vote, 2 * READY, "every voter to follow or to lead")
-        return str(group_of(status, group)["active"])
-
-    def _all_vote(self) -> bool:
-        """No voter's store is away or behind."""
-        try:
-            members = json.loads(self.hasys("member", "list", "-o", "json"))["members"]
-        except CommandFailed:  # no majority just now
-            return False
-        return all(m["state"] in ("Leader", "Follower") for m in members if m["role"] != "Observer")
-
-    def on_node(self, name: str, *argv: str) -> subprocess.CompletedProcess[str]:
-        """A hasys command typed on one node, whatever comes of it; nobody answers its questions."""
-        full = self.machine(name).command(*self.command(*argv))
-        return subprocess.run(full, capture_output=True, text=True, timeout=40, check=False, stdin=subprocess.DEVNULL)
-
-    def make_leader(self, wanted: str, group: str, *, freeze: bool = False) -> None:
-        """Depose leaders until ``wanted`` leads; then all is settled."""
-        for _ in range(8):
-            leader = self.wait(lambda s: s["cluster"]["leader"], 10, "a leader")["cluster"]["leader"]
-            if leader == wanted:
-                return
-            self.depose(leader, 10, freeze=freeze)
-            self.wait_settled(group)
-        raise LabError(f"{wanted} never led")
-
-    def depose(self, leader: str, timeout: float, *, freeze: bool) -> None:
-        """Kill its store, and wait until another member leads. ``freeze`` it instead where it would be back before its
-        lead has ended, as with etcd."""
-        machine = self.machine(leader)
-        struck = machine.freeze("store") if freeze else machine.kill("store")
-        try:
-            self.wait(lambda s: s["cluster"]["leader"] not in ("", leader), timeout, "another leader")
-        finally:
-            machine.thaw(struck if freeze else ())
 
 
 def _set_up(machine: Machine) -> None:
@@ -187,14 +119,3 @@ def _set_up(machine: Machine) -> None:
         if not int((machine.root / "sys/class/net" / name / "flags").read_text(), 16) & IFF_UP:
             machine.run("ip", "link", "set", name, "up")
             machine.run("ip", "addr", "replace", f"{machine.address6(network)}/64", "dev", name, "nodad")
-
-
-def disk_manifest(
-    device: str, point: str, name: str = "data", group: str = "web", extra: Mapping[str, Any] | None = None
-) -> str:
-    """A shared disk; ``extra`` adds fields of its spec."""
-    spec = {"device": device, "mountPoint": point, **(extra or {})}
-    return (
-        f"---\napiVersion: hasys/v1\nkind: SharedDisk\nmetadata: {{name: {name}, group: {group}}}\n"
-        f"spec: {json.dumps(spec)}\n"
-    )

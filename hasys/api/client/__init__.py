@@ -195,6 +195,13 @@ class Client(Servers):
         request = api_pb2.CreateOperationRequest(spec=spec, request_id=secrets.token_hex(12))
         return await self.call("/hasys.v1.Operations/Create", request, pb.Operation, timeout, changes=True)
 
+    async def list_operations(
+        self, group: str = "", *, limit: int = 0, timeout: float = TIMEOUT
+    ) -> api_pb2.ListOperationsResponse:
+        """Return the operations of a group (empty: of all groups), newest first."""
+        request = api_pb2.ListOperationsRequest(group=group, limit=limit)
+        return await self.call("/hasys.v1.Operations/List", request, api_pb2.ListOperationsResponse, timeout)
+
     async def what_if(self, request: api_pb2.WhatIfRequest, *, timeout: float = TIMEOUT) -> api_pb2.WhatIfResponse:
         """What an operation, or the loss of a node, would do now. Changes nothing."""
         return await self.call("/hasys.v1.WhatIf/Ask", request, api_pb2.WhatIfResponse, timeout)

@@ -8,7 +8,7 @@ import struct
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.lab.addresses import parse
+from hasys.lab.addresses import parse
 
 
 def message(kind: int, *attributes: tuple[int, bytes]) -> bytes:

@@ -15,10 +15,10 @@ from typing import Any
 import anyio
 import pytest
 
+from hasys.lab.powerswitch import PowerSwitch
 from hasys.resources import fence_agent, programs
 from hasys.resources.fence_agent import Failed, fence
 from hasys.v1 import objects_pb2 as pb
-from tests.lab.powerswitch import PowerSwitch
 
 pytestmark = pytest.mark.anyio
 
