@@ -13,6 +13,7 @@ import click
 
 from hasys.lab import database
 from hasys.lab.cluster import Cluster, address_manifest, application_manifest, group_manifest, hasys_command
+from hasys.lab.forward import PortForward
 from hasys.lab.instruments import Instrument, Probe, Watch
 from hasys.lab.lab import Lab, missing
 from hasys.lab.playground import Playground
@@ -20,7 +21,7 @@ from hasys.lab.screen import Screen, open_screen
 from hasys.lab.shell import LabError
 from hasys.lab.verdict import Outage
 
-VIP, PORT = "10.77.0.100", 8080
+VIP, PORT, GROUP = "10.77.0.100", 8080, "web"
 _LOOK = 2.0
 """Seconds given to a spectator between two acts."""
 
@@ -79,7 +80,7 @@ def _open_page(service: type[_Web]) -> int:
 class _Web:
     """The acts, in their order, with a web server."""
 
-    group, served = "web", "the web server"
+    group, served = GROUP, "the web server"
 
     def __init__(self, lab: Lab, screen: Screen) -> None:
         self._lab = lab
@@ -89,6 +90,7 @@ class _Web:
         self._service: Instrument
         self._address: Probe
         self._watch: Watch
+        self._url = ""
 
     def build(self) -> None:
         self._screen.say("three machines (n1, n2, witness w) and a client, made of namespaces on two networks")
@@ -98,10 +100,13 @@ class _Web:
         self._screen.follow(self._cluster.feed)
 
     def serve(self) -> None:
+        site = self._lab.record.data / "site"
+        site.mkdir()
+        (site / "index.html").symlink_to("/run/hostname")  # each machine has its own, so the page names the Active
         self._cluster.apply(
             group_manifest(self.group)
             + address_manifest(f"{VIP}/24")
-            + application_manifest(["python3", "-m", "http.server", str(PORT), "--directory", "/srv"])
+            + application_manifest(["python3", "-m", "http.server", str(PORT), "--directory", str(site)])
         )
         active = self._cluster.wait_redundant(self.group)
         self._address = self._lab.probe(VIP)
@@ -109,7 +114,13 @@ class _Web:
         self._watch = self._lab.watch([VIP], self._cluster.nodes)
         self._screen.listen(self._address)
         self._service.wait_answer(10)
-        self._screen.say(f"http://{VIP}:{PORT} is served by {active}; the client asks the address every 5 ms")
+        forward = PortForward(self._lab.client.netns, (VIP, PORT))
+        self._lab.on_close(forward.close)
+        self._url = f"http://127.0.0.1:{forward.port}"
+        self._screen.say(
+            f"{active} serves the virtual IP, which exists only in the lab; the client pings it every 5 ms"
+        )
+        self._screen.say(f"while the demo runs, this machine can open the service at {self._url}")
         self._pause()
 
     def power_cut(self) -> None:
@@ -147,7 +158,7 @@ class _Web:
 
     def page(self) -> Playground:
         """The web manager beside the cluster."""
-        return Playground(self._lab, self._cluster, self._service, f"http://{VIP}:{PORT}")
+        return Playground(self._lab, self._cluster, self._service, self._url or self.served)
 
     def environment(self) -> dict[str, str]:
         """What a kept lab's script sets, so that ``hasys`` works as typed."""

@@ -6,7 +6,9 @@ import re
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -42,6 +44,8 @@ class Played:
     status: int
     said: str
     took: float
+    page: str
+    """The response from the URL that the demo printed."""
 
 
 def demo(*options: str) -> Played:
@@ -49,8 +53,23 @@ def demo(*options: str) -> Played:
     with subprocess.Popen(
         [*hasys_command(), "demo", *options], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as played:
-        said, _ = played.communicate(timeout=140)
-    return Played(played.pid, played.returncode, said, time.monotonic() - began)
+        assert played.stdout is not None
+        said = page = ""
+        try:
+            for line in played.stdout:
+                said += line
+                if found := re.search(r"http://127\.0\.0\.1:(\d+)", line):
+                    page = fetch(int(found[1]))
+        except BaseException:
+            played.terminate()
+            raise
+    return Played(played.pid, played.returncode, said, time.monotonic() - began, page)
+
+
+def fetch(port: int) -> str:
+    with closing(HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
+        connection.request("GET", "/")
+        return connection.getresponse().read().decode()
 
 
 @pytest.fixture
@@ -68,6 +87,8 @@ def test_the_demo_shows_a_failover_and_ends_well_in_time() -> None:
     assert played.status == 0, played.said
     assert played.took < IN_TIME
     assert re.search(r"lost its power, n\d took over; the client missed the address for", played.said)
+    assert re.findall(r"https?://([^:/\s]+)", played.said) == ["127.0.0.1"], "a lab address may be another machine"
+    assert played.page in ("n1\n", "n2\n")
     assert "never did two machines hold the address" in played.said
     assert left_by(played.pid) == []
 
