@@ -1,0 +1,1 @@
+"""Checks that programs, scripts and data made for earlier versions of hasys keep working."""

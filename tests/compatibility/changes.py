@@ -1,0 +1,69 @@
+"""The rules that decide whether a change of the public surface breaks an existing caller."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from tests.compatibility.surface import Surface
+
+
+def breaking_changes(old: Surface, new: Surface) -> list[str]:
+    """Return one line for each removal or incompatible change. Additions are compatible."""
+    found = []
+    for name, before in old.items():
+        if name not in new:
+            if not _is_covered_by_variadic_argument(name, new):
+                found.append(f"{name}: removed")
+            continue
+        for key in sorted(before.keys() | new[name].keys()):
+            found += [f"{name}: {why}" for why in _property_changes(key, before.get(key), new[name].get(key))]
+    return found
+
+
+def _is_covered_by_variadic_argument(name: str, new: Surface) -> bool:
+    """Return whether an earlier argument of the same command now accepts any number of words."""
+    command, _, position = name.partition(" #")
+    return any(new.get(f"{command} #{earlier}", {}).get("repeatable") for earlier in range(1, int(position or 0)))
+
+
+def _property_changes(key: str, old: Any, new: Any) -> Iterator[str]:
+    match key:
+        case "parameters":  # a class without its own constructor has none recorded
+            yield from _signature_changes(*(["self"] if one is None else one for one in (old, new)))
+        case "required":
+            yield from (f"{name} is now required" for name in new if name not in old)
+        case "choices" if old is None:
+            yield f"now accepts only {', '.join(new)}"
+        case "choices" if new is None:
+            pass
+        case "choices" | "labels" | "bases":
+            yield from (f"{name} was removed from its {key}" for name in old or () if name not in (new or ()))
+        case "repeatable" if new:
+            pass
+        case _ if old != new:
+            yield f"{key} changed from {old} to {new}"
+
+
+def _signature_changes(old: Sequence[str], new: Sequence[str]) -> Iterator[str]:
+    before, after = _positional(old), _positional(new)
+    if after[: len(before)] != before or (_is_variadic(old) and (after != before or not _is_variadic(new))):
+        yield f"positional parameters changed from ({', '.join(old)}) to ({', '.join(new)})"
+    if any(word.startswith("**") for word in old) and not any(word.startswith("**") for word in new):
+        yield "arbitrary keyword arguments are no longer accepted"
+    named = {word.removesuffix("=") for word in new}
+    for word in old:
+        if not word.startswith("*") and word.removesuffix("=") not in named:
+            yield f"parameter {word.removesuffix('=')} was removed"
+    for word in new:
+        if not word.startswith("*") and not word.endswith("=") and word not in old:
+            yield f"parameter {word} is now required"
+
+
+def _positional(words: Sequence[str]) -> list[str]:
+    end = next((index for index, word in enumerate(words) if word.startswith("*")), len(words))
+    return [word.removesuffix("=") for word in words[:end]]
+
+
+def _is_variadic(words: Sequence[str]) -> bool:
+    return any(word.startswith("*") and word != "*" and not word.startswith("**") for word in words)

@@ -1,0 +1,79 @@
+"""The files and socket messages of the directory worker, as commit 72836f7e wrote them, are still understood.
+
+These formats contain the names of Python classes and fields, and readers ignore unknown fields. A rename would
+therefore lose data silently. The golden files in ``tests/data/directories`` set every field. Never regenerate them:
+add a line for a new message or field.
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+import os
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from hasys.directories import forms, holding, life, talk
+from hasys.directories.notes import NotesFile
+from hasys.drill import report
+from hasys.model.copyset import Notes
+
+GOLDEN = Path(__file__).parents[1] / "data" / "directories"
+FORMATS = {
+    "to-worker": talk.ToWorker,
+    "to-agent": talk.ToAgent,
+    "notes": Notes,
+    "known": holding.Known,
+    "at-site": holding.AtSite,
+    "life": life._Known,
+    "drill": report.Said,
+}
+
+
+def restrict(value: Any, template: Any) -> Any:
+    """Drop the fields that the template does not have, because later versions may add fields."""
+    if isinstance(value, dict) and isinstance(template, dict):
+        return {key: restrict(value[key], inner) for key, inner in template.items() if key in value}
+    if isinstance(value, list) and isinstance(template, list) and len(value) == len(template):
+        return [restrict(*pair) for pair in zip(value, template, strict=True)]
+    return value
+
+
+def assert_means(value: object, line: bytes) -> None:
+    """Assert that the value is written with every field of the line, so that the old version can read it too."""
+    golden = json.loads(line)
+    assert restrict(json.loads(forms.written(value)), golden) == golden
+
+
+@pytest.mark.parametrize("name", FORMATS)
+def test_every_golden_message_is_read_without_loss(name: str) -> None:
+    lines = (GOLDEN / f"{name}.jsonl").read_bytes().splitlines()
+    assert lines
+    for line in lines:
+        assert_means(forms.read(FORMATS[name], line), line)
+
+
+def test_every_golden_role_still_exists() -> None:
+    messages = map(json.loads, (GOLDEN / "to-agent.jsonl").read_bytes().splitlines())
+    assert {message["role"] for message in messages if message["is"] == "State"} <= set(talk.Role)
+
+
+def test_golden_metadata_file_yields_the_newer_of_its_two_slots(tmp_path: Path) -> None:
+    (tmp_path / "notes").write_bytes(gzip.decompress((GOLDEN / "notes.gz").read_bytes()))
+    directory = os.open(tmp_path, os.O_RDONLY)
+    try:
+        file = NotesFile(directory, Mock())
+        file.close()
+    finally:
+        os.close(directory)
+    assert file.known
+    assert_means(file.notes, (GOLDEN / "notes.jsonl").read_bytes())
+
+
+def test_socket_paths_and_the_greeting_are_unchanged() -> None:
+    assert talk.talk_socket(Path("/run"), "shop") == Path("/run/directories/shop.sock")
+    assert talk.door_socket(Path("/run"), "shop") == Path("/run/directories/shop.door")
+    assert talk.greeting("shop") == b"hasys directories 1 shop\n"
