@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from hasys.guard import ruleset
 from hasys.guard.elements import Elements
 from hasys.guard.gate import Gate, LeaseOver
 from hasys.guard.nft import Nft
-from hasys.guard.ruleset import mark
+from hasys.guard.ruleset import FUSE, mark
 from tests.lab.guard_rig import (
     CONT,
     ENTRIES,
@@ -217,22 +218,27 @@ def test_flushing_the_gate_of_an_active_address_fences_nothing(rig: Rig) -> None
 
 
 class FrozenClock:
-    """Real time, except that a read may be answered with what was read before a freeze."""
+    """Real time, except that the caller can be frozen right after one read and then acts on the old time."""
 
     def __init__(self) -> None:
-        self.freeze_at: int | None = None
-        self.seconds = 0.0
+        self.skipped = 0.0
+        """Seconds that are added to real time, so that a long freeze takes no real time."""
+        self._freeze_at: int | None = None
+        self._thawed: Callable[[], object] = lambda: True
+        self._skip = 0.0
         self._reads = 0
 
     def __call__(self) -> float:
-        now = time.monotonic()
+        now = time.monotonic() + self.skipped
         self._reads += 1
-        if self.freeze_at == self._reads:
-            time.sleep(self.seconds)  # stopped right after reading: the caller acts on the old time
+        if self._freeze_at == self._reads:
+            until(self._thawed, "the end of the freeze", 30)
+            self.skipped += self._skip
         return now
 
-    def freeze_after_read(self, number: int, seconds: float) -> None:
-        self._reads, self.freeze_at, self.seconds = 0, number, seconds
+    def freeze_after_read(self, number: int, thawed: Callable[[], object], skip: float = 0.0) -> None:
+        """Freeze the caller until ``thawed`` is true, then advance the clock by ``skip`` seconds."""
+        self._reads, self._freeze_at, self._thawed, self._skip = 0, number, thawed, skip
 
 
 @pytest.fixture
@@ -251,15 +257,20 @@ def live(nft: Nft) -> str:
     return nft.run("list set netdev hasys_demo_n1 live4")
 
 
+def is_fuse_expired(nft: Nft) -> bool:
+    return f"0x{FUSE:08x}" not in nft.run("list set netdev hasys_demo_n1 held")
+
+
 @proves("S1a")
 def test_a_refresh_computed_before_a_freeze_does_not_let_the_address_speak_again(
     bare: tuple[Gate, FrozenClock, Nft],
 ) -> None:
     gate, clock, nft = bare
-    gate.hold("web", {VIP4, VIP6}, time.monotonic() + 0.1)
+    end = time.monotonic() + 1.0
+    gate.hold("web", {VIP4, VIP6}, end)
     assert VIP4 in live(nft)
-    clock.freeze_after_read(2, 0.15)
-    failed = gate.extend({"web": time.monotonic() + 1.0})
+    clock.freeze_after_read(2, lambda: time.monotonic() > end and VIP4 not in live(nft))
+    failed = gate.extend({"web": end + 1000})
     assert isinstance(failed["web"], LeaseOver)
     assert VIP4 not in live(nft)
 
@@ -268,9 +279,9 @@ def test_a_first_unmute_computed_before_a_freeze_does_not_let_the_address_speak(
     bare: tuple[Gate, FrozenClock, Nft],
 ) -> None:
     gate, clock, nft = bare
-    clock.freeze_after_read(1, 0.15)
+    clock.freeze_after_read(1, lambda: is_fuse_expired(nft), skip=2000)
     with pytest.raises(LeaseOver):
-        gate.hold("web", {VIP4}, time.monotonic() + 0.1)
+        gate.hold("web", {VIP4}, time.monotonic() + 1000)
     assert VIP4 not in live(nft)
 
 
@@ -278,15 +289,14 @@ def test_a_refresh_that_comes_late_is_computed_anew_to_the_end_of_the_lease(
     bare: tuple[Gate, FrozenClock, Nft],
 ) -> None:
     gate, clock, nft = bare
-    gate.hold("web", {VIP4}, time.monotonic() + 0.5)
-    end = time.monotonic() + 0.6
-    clock.freeze_after_read(2, 0.3)
-    assert gate.extend({"web": end}) == {}
-    assert gate.counts.overslept == 1
-    looked = time.monotonic()
-    while VIP4 in live(nft):
-        assert looked < end + SLACK, "begun after the end of the lease, a look still found it"
-        looked = time.monotonic()
+    gate.hold("web", {VIP4}, time.monotonic() + 1000)
+    overslept = gate.counts.overslept
+    clock.freeze_after_read(2, lambda: is_fuse_expired(nft), skip=500)
+    assert gate.extend({"web": time.monotonic() + 2000}) == {}
+    assert gate.counts.overslept > overslept
+    left = ruleset.elements(live(nft))[VIP4]
+    assert left is not None
+    assert 1000 < left / 1000 <= 1500, "the timeout must be computed from the time after the freeze"
 
 
 OLD = """
