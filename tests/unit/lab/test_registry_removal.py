@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -10,8 +12,14 @@ import pytest
 from hasys.lab import registry
 
 
-def test_record_with_a_very_deep_tree_is_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    data = tmp_path / "data"
+@pytest.fixture
+def data(tmp_path: Path) -> Iterator[Path]:
+    """A directory that is removed even if the test fails, because pytest cannot remove a very deep tree either."""
+    yield tmp_path / "data"
+    subprocess.run(["rm", "-rf", tmp_path / "data"], check=True)
+
+
+def test_record_with_a_very_deep_tree_is_removed(data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry, "ROOT", tmp_path / "records")
     monkeypatch.setattr(registry, "NETNS", tmp_path / "netns")
     monkeypatch.setattr(registry, "cgroup_mount", lambda: tmp_path / "cgroup")
