@@ -9,9 +9,6 @@ from anyio.abc import TaskGroup
 
 from hasys.resources.port import Driver
 
-LONGEST = 10.0
-"""Seconds for which an orderly stop waits for it."""
-
 
 class WriteBack:
     """Once for each orderly stop of a group."""
@@ -32,7 +29,7 @@ class WriteBack:
         return self._done
 
     async def _run(self, disks: list[Driver]) -> None:
-        with anyio.move_on_after(LONGEST):
+        with anyio.move_on_after(max(driver.flush_timeout for driver in disks)):
             for driver in disks:
                 await driver.flush()
         self._done = True

@@ -137,6 +137,8 @@ class Driver(ABC):
 
     flushes: ClassVar[bool] = False
     """:meth:`flush` does something."""
+    flush_timeout: ClassVar[float] = 10.0
+    """Seconds for which an orderly stop waits for :meth:`flush`."""
 
     def __init__(self, around: Surroundings) -> None:
         self.around = around

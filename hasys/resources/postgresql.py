@@ -48,12 +48,15 @@ class PostgreSQL(Driver):
     """See the module."""
 
     kind = "PostgreSQL"
+    flushes = True
+    flush_timeout = 30.0  # whatever remains of the checkpoint is written during the outage
 
     def __init__(self, around: Surroundings, spec: pb.PostgreSQLSpec, home: Home, kept: Kept) -> None:
         """``home``: where the traces of a resource of this epoch are; the copy has its own."""
         super().__init__(around)
         self._home = home
         self._kept = kept
+        self._copy: Copy | None = None
         self._alone_goes_on = spec.alone == pb.PostgreSQLSpec.GoOn
         self._policy = RestartPolicy(
             retries=settings.retries(spec.restart),
@@ -73,7 +76,7 @@ class PostgreSQL(Driver):
     async def run(self) -> None:
         """Restarted in place first: it has everything, and so has its partner."""
         await self._kept.take()
-        copy = await self._kept.copy()
+        copy = self._copy = await self._kept.copy()
         self._kept.told = lambda: self._show(copy)
         self._policy.used = 0
         while True:
@@ -93,6 +96,11 @@ class PostgreSQL(Driver):
             self.become(State.STARTING, message, restarts=count, exit_code=ending.code)
             self.around.record("ResourceRestarted", message)
             await anyio.sleep(delay)
+
+    async def flush(self) -> None:
+        """Run a checkpoint before the virtual IP goes, so that the shutdown checkpoint has little to write."""
+        if self._copy is not None:
+            await self._copy.checkpoint()
 
     async def stop(self, *, force: bool) -> None:
         await self._kept.stop(force=force)

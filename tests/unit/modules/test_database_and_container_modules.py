@@ -16,7 +16,7 @@ from hasys.api.schema.manifest import load
 from hasys.model.readiness import NOT_YET
 from hasys.modules import filling
 from hasys.modules.shelf import LIBRARY, library
-from hasys.reconciler import writeback
+from hasys.resources.port import Driver
 from hasys.resources.settings import seconds
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.modules.test_library import _choices
@@ -44,7 +44,7 @@ def test_the_group_is_not_fenced_before_its_service_has_had_its_time_to_stop(nam
     for answers in _choices(library()[name]):
         made = objects(name, answers)
         (group,) = (obj.group for obj in made if ref_of(obj).kind == "Group")
-        assert seconds(group.spec.failover, "stop_timeout") > sum(map(stop_time, made)) + writeback.LONGEST
+        assert seconds(group.spec.failover, "stop_timeout") > sum(map(stop_time, made)) + Driver.flush_timeout
 
 
 class StandIns:

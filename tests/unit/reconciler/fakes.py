@@ -340,6 +340,7 @@ class FakeCopy:
         self.name, self.log = name, log
         self.standing = Standing()
         self.hangs = False
+        self.checkpoint_time = 0.0
 
     async def follow(self, book: Book, primary: Callable[[], Peer | None]) -> None:
         peer = primary()
@@ -354,6 +355,11 @@ class FakeCopy:
         self.log.append(f"{self.name} leads")
         await anyio.sleep_forever()
         raise AssertionError("unreachable")
+
+    async def checkpoint(self) -> None:
+        await anyio.sleep(self.checkpoint_time)
+        if self.checkpoint_time:
+            self.log.append(f"{self.name} has written a checkpoint")
 
     async def stop(self, *, force: bool) -> None:
         await checkpoint()

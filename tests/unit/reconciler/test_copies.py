@@ -13,7 +13,7 @@ from hasys.reconciler.copies import BROKEN_AGAIN
 from hasys.resources.port import Permanent
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.reconciler.fakes import deleting, group, world
+from tests.unit.reconciler.fakes import app, deleting, group, world
 
 pytestmark = [pytest.mark.anyio, proves("J4")]
 
@@ -57,6 +57,22 @@ async def test_a_copy_whose_group_left_in_order_follows_the_new_primary(tmp_path
         w.put(assigned("n2", 2, previous_node="n1", previous_epoch=1))
         await anyio.sleep(1)
         assert w.take_log() == ["stop db", "release web@1", "db follows n2"]
+
+
+async def test_the_checkpoint_of_a_switchover_precedes_the_stop_of_every_resource(tmp_path):
+    async with world(tmp_path) as w:
+        w.put(node("n2"), assigned(), database(), app(after=["db"]))
+        w.permit("web", 1)
+        await anyio.sleep(1)
+        kept = w.kept.of(database())
+        copy = await kept.copy()
+        copy.standing, copy.checkpoint_time = Standing(State.PRIMARY), 20
+        kept.told()
+        await anyio.sleep(1)
+        w.take_log()
+        w.put(assigned("n2", 2, previous_node="n1", previous_epoch=1))
+        await anyio.sleep(25)
+        assert w.take_log()[:3] == ["db has written a checkpoint", "stop app", "stop db"]
 
 
 async def test_a_copy_ends_with_its_resource(tmp_path):
