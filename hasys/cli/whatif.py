@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any
 
 import click
@@ -56,6 +56,19 @@ def rehearse(spec: pb.OperationSpec, title: str) -> None:
     say(f"dry run, nothing was changed: {title}" + (f": {answer.message}" if answer.message else ""))
     if answer.groups:
         print_table(_COLUMNS, [_row(group) for group in answer.groups])
+        moving = {group.name for group in answer.groups if group.target and group.target != group.node}
+        for note in talk(lambda cluster: _database_notes(cluster, moving)) if moving else ():
+            say(note)
+
+
+async def _database_notes(cluster: Cluster, groups: Collection[str]) -> list[str]:
+    """Return the status messages of the groups' databases, which name what a move loses, such as replication slots."""
+    return [
+        f"{resource.name}: {resource.message}"
+        for group in (await cluster.status()).groups
+        for resource in group.resources
+        if group.name in groups and resource.kind == "PostgreSQL" and resource.message
+    ]
 
 
 async def _lost(cluster: Cluster, node: str, interface: str, *, site: bool) -> list[tuple[str, api.WhatIfResponse]]:

@@ -69,6 +69,13 @@ def test_a_dry_run_asks_for_no_operation_and_no_yes(hasys: Run, cluster: FakeClu
     assert (len(cluster.wondered), cluster.asked) == (1, [])
 
 
+def test_a_dry_run_shows_the_warning_of_a_database_that_would_move(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.forecasts[""], cluster.view = moved(), contract_view()
+    cluster.view.groups[0].resources.add(kind="PostgreSQL", name="db", message="a move loses slots")
+    cluster.view.groups.add(name="other").resources.add(kind="PostgreSQL", name="stays", message="not concerned")
+    assert hasys("switchover", "web", "--dry-run").stdout.endswith("\ndb: a move loses slots\n")
+
+
 def test_a_dry_run_of_what_would_be_refused_is_status_1_with_the_reason(hasys: Run, cluster: FakeCluster) -> None:
     cluster.forecasts[""] = api.WhatIfResponse(refused=True, message="web is already on n1")
     result = hasys("switchover", "web", "--to", "n1", "--dry-run")
