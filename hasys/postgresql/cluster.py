@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from hasys.postgresql import localfiles
 from hasys.postgresql.threads import Threads
 from hasys.resources.port import Permanent, Temporary
 
@@ -103,6 +104,7 @@ def find(name: str, *, etc: Path = Path("/etc/postgresql"), logs: Path = Path("/
         made = f"pg_createcluster {version} {matched[2]}"
     elif name.startswith("/"):
         folder, log = Path(name), None
+        localfiles.put_back(folder)  # a rewind or a clone may have been interrupted
         version, made = _version_of(folder), f"initdb -D {name}"
     else:
         raise Permanent(f"cluster {name!r}: write VERSION/NAME as pg_lsclusters shows it, or the data directory")

@@ -9,7 +9,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.model.errors import HasysError
-from hasys.postgresql import disk, places
+from hasys.postgresql import disk, localfiles, places
 from hasys.postgresql.backup import Backup
 from hasys.postgresql.cluster import Cluster
 from hasys.postgresql.disk import Note
@@ -17,13 +17,17 @@ from hasys.postgresql.following import Following
 from hasys.postgresql.here import Here
 from hasys.postgresql.leading import Leading
 from hasys.postgresql.port import Book, Peer, Standing, State
+from hasys.postgresql.safekeeping import Safekeeper
 from hasys.postgresql.server import Server
 from hasys.postgresql.settings import ROLE, Settings
 from hasys.postgresql.sql import Session, Unanswered
 from hasys.postgresql.writes import Writes
+from hasys.quarantine import Quarantine
 from hasys.resources.port import Permanent, Temporary
 from hasys.resources.service import Ending, Home, StartFailed
 
+HIDDEN = ".copies."
+"""Prefixes the group name in the home of a replica, so that a cleanup of the group leaves its records alone."""
 STOP = 60.0
 """Seconds that a stop in order may take before the rest is killed."""
 DYING = 1.0
@@ -46,6 +50,8 @@ class Copy:
         told: Callable[[], None],
         record: Callable[[str, str], None] = lambda reason, cause: None,
         clients: Callable[[], Sequence[str]] = tuple,
+        *,
+        quarantine: Quarantine,
     ) -> None:
         """``told``: :attr:`standing` is different. ``record``: an event happened: its reason, and the cause in one line
         (PartnerJoined, PartnerDropped, CommitUnconfirmed, CommitsDropped, ForeignStart). ``clients``: the networks
@@ -59,7 +65,8 @@ class Copy:
                 record("ForeignStart", cause)
 
         server, writes = Server(cluster, home, settings.first, foreign), Writes(cluster)
-        self._here = Here(cluster, node, password, server, settings, writes, told, record)
+        safekeeper = Safekeeper(quarantine, cluster, home.place.group.removeprefix(HIDDEN), home.place.name)
+        self._here = Here(cluster, node, password, server, settings, writes, safekeeper, told, record)
 
     @property
     def standing(self) -> Standing:
@@ -139,6 +146,7 @@ class Copy:
         """After :meth:`stop`: the distribution starts it again. Only the last ``primary`` can be written to then; any
         other copy stays a standby, which somebody may promote."""
         here = self._here
+        await here.cluster.threads.run(localfiles.restore, here.cluster.data)
         if primary:
             await here.cluster.threads.run(disk.may_open, here.cluster)
             await here.server.alone(f"drop role {ROLE};")  # nobody needs a superuser whom nobody knows

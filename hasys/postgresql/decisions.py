@@ -30,7 +30,7 @@ def way(disk: Control | None, note: Remark, source: Source) -> Way:
     """How the copy with these data comes to follow this source, of the same cluster."""
     if disk is None or note.note in (Note.COPYING, Note.REWINDING):
         return Way.COPY
-    if disk.was_open and (note.note is not Note.PRIMARY or disk.line > note.line):
+    if was_opened_without_hasys(disk, note):
         return Way.COPY  # somebody promoted it without hasys: the number of its line may be used twice
     rewind = Way.REWIND if source.settled == source.line else Way.WAIT
     if note.note is Note.PRIMARY:
@@ -40,10 +40,9 @@ def way(disk: Control | None, note: Remark, source: Source) -> Way:
     return Way.FOLLOW if follows(disk.reached_line or disk.line, disk.reached, source) else rewind
 
 
-def was_given_up(disk: Control, note: Remark, record: Copies, source: Source) -> bool:
-    """Did an operator let the source go on without what was confirmed on the line of these data?"""
-    line = note.line if note.note is Note.PRIMARY else disk.reached_line or disk.line
-    return line <= record.given_up < min((later for later in (*source.forks, source.line) if later > line), default=0)
+def was_opened_without_hasys(disk: Control, note: Remark) -> bool:
+    """Return whether this data was last written by a primary that hasys did not promote."""
+    return disk.was_open and (note.note is not Note.PRIMARY or disk.line > note.line)
 
 
 def follows(line: int, reached: int, source: Source) -> bool:

@@ -10,8 +10,8 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import asdict, dataclass
 from enum import StrEnum
 from pathlib import Path
 
@@ -22,6 +22,8 @@ from hasys.resources.port import Permanent
 
 UNUSED = "not used here"
 """The reason in a history file that only takes a number."""
+FIRST_USER_OID = 16384
+"""Every object that is created after ``initdb`` has at least this OID."""
 _HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 
 
@@ -108,6 +110,10 @@ class Remark:
     """Of a primary: that it was opened on."""
     spaces: tuple[str, ...] = ()
     """Of one that is being copied: directories of tablespaces that are its own, though nothing else may say so."""
+    wal: str = ""
+    """During a clone, the WAL directory if it lies outside the data directory. The link to it is removed meanwhile."""
+    preserved: str = ""
+    """Identifies the state of the data that is already in the quarantine."""
 
 
 def remark(cluster: Cluster) -> Remark:
@@ -115,7 +121,8 @@ def remark(cluster: Cluster) -> Remark:
     file = _file(cluster)
     try:
         found = json.loads(file.read_bytes())
-        return Remark(Note(found["note"]), int(found["line"]), tuple(found.get("spaces", ())))
+        spaces, wal, preserved = tuple(found.get("spaces", ())), found.get("wal", ""), found.get("preserved", "")
+        return Remark(Note(found["note"]), int(found["line"]), spaces, str(wal), str(preserved))
     except FileNotFoundError:
         return Remark()
     except (OSError, ValueError, KeyError, TypeError) as e:
@@ -124,11 +131,16 @@ def remark(cluster: Cluster) -> Remark:
 
 def mark(cluster: Cluster, note: Note, line: int = 0, spaces: Iterable[str] = ()) -> None:
     """On disk when it returns."""
-    if note is Note.NONE:
+    write_remark(cluster, Remark(note, line, tuple(spaces)))
+
+
+def write_remark(cluster: Cluster, content: Remark) -> None:
+    """Replace the note durably. An empty note has no file."""
+    if content == Remark():
         _file(cluster).unlink(missing_ok=True)
         sync_names(_file(cluster).parent)
     else:
-        write(_file(cluster), json.dumps({"note": note, "line": line, "spaces": list(spaces)}) + "\n", cluster.user)
+        write(_file(cluster), json.dumps(asdict(content)) + "\n", cluster.user)
 
 
 def _file(cluster: Cluster) -> Path:
@@ -156,15 +168,6 @@ def lines(cluster: Cluster) -> dict[int, Path]:
     """The history files that are here."""
     found = (_HISTORY.fullmatch(name) for name in os.listdir(cluster.data / "pg_wal"))
     return {int(match[1], 16): cluster.data / "pg_wal" / match[0] for match in found if match}
-
-
-def differs(cluster: Cluster, line: int, source: Mapping[int, int]) -> bool:
-    """Is the line of that number here another one than in the source, whose earlier lines were left at these positions?
-    Under one record of the store it never is."""
-    file = lines(cluster).get(line)
-    return file is not None and forks(file.read_text("utf-8", "replace")) != {
-        earlier: left for earlier, left in source.items() if earlier < line
-    }
 
 
 def forks(history: str) -> dict[int, int]:

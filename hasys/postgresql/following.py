@@ -5,14 +5,16 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from subprocess import SubprocessError
 from typing import NoReturn
 
 import anyio
 
-from hasys.postgresql import disk, places, remaking, source, typos
-from hasys.postgresql.decisions import Way, follows, log_is_gone, may_touch, was_given_up, way
+from hasys.postgresql import disk, localfiles, places, preservation, remaking, source, typos
+from hasys.postgresql.decisions import Way, follows, log_is_gone, may_touch, way
 from hasys.postgresql.disk import Note, Remark
+from hasys.postgresql.divergence import Keep
 from hasys.postgresql.here import Here
 from hasys.postgresql.locales import unknown
 from hasys.postgresql.overridden import come_last, is_overridden
@@ -118,6 +120,7 @@ class Following:
         """From a server that is down to one that follows."""
         here = self._here
         await here.server.clear()
+        await here.cluster.threads.run(localfiles.restore, here.cluster.data)
         found = await here.cluster.threads.run(disk.control, here.cluster)
         note = await here.cluster.threads.run(disk.remark, here.cluster)
         try:
@@ -146,15 +149,32 @@ class Following:
         if found is not None and not await here.cluster.threads.run(self._is_of_use, found, note, peer, there):
             found = None
         how = Way.COPY if self._behind else way(found, note, there)
-        if how is Way.FOLLOW or self._made:
-            await here.cluster.threads.run(places.make, here.cluster, there.spaces)
-            if note.note is Note.PRIMARY:
-                await here.cluster.threads.run(disk.drop_slots, here.cluster)
-            await self._start(peer)
+        if self._made:
+            await self._resume(peer, there, note)
+        elif how is Way.FOLLOW:
+            await self._preserve(peer, there, note, rewrites=False)
+            await self._resume(peer, there, note)
         elif how is Way.WAIT:
             here.become(State.REWINDING, f"waits for the first checkpoint on {peer.name}")
+        elif self._book.record.line != there.line:  # an outdated record proves nothing about this data
+            here.become(State.STARTING, f"waits until the store confirms timeline {there.line} of {peer.name}")
         elif await self._left(peer, there):
-            await self._remake(peer, there, how, self._why(found, note.note))
+            await self._remake(peer, there, how, note, self._why(found, note.note))
+
+    async def _resume(self, peer: Peer, there: Source, note: Remark) -> None:
+        """Start streaming with the data as it is."""
+        cluster = self._here.cluster
+        await cluster.threads.run(places.make, cluster, there.spaces)
+        if note.note is Note.PRIMARY:
+            await cluster.threads.run(disk.drop_slots, cluster)
+        await self._start(peer)
+
+    async def _preserve(self, peer: Peer, there: Source, note: Remark, *, rewrites: bool) -> preservation.Verdict:
+        """Quarantine what would be lost. Raises ``Permanent`` if there is no space for it."""
+        here = self._here
+        here.become(State.STARTING, f"keeps any data that {peer.name} lacks")
+        preserve = partial(preservation.preserve, here.safekeeper, self._book.record, there, peer.name)
+        return await here.cluster.threads.run(lambda: preserve(is_new=self._is_new(note), rewrites=rewrites))
 
     def _is_of_use(self, found: disk.Control, note: Remark, peer: Peer, there: Source) -> bool:
         """Have these data a history in common with the source? Raises ``Permanent`` if somebody may want them."""
@@ -166,12 +186,7 @@ class Following:
                     "move the directory away if nobody needs it"
                 )
             return False
-        if way(found, note, there) is not Way.FOLLOW and was_given_up(found, note, self._book.record, there):
-            raise Permanent(
-                f"{cluster.data} has confirmed commits that were given up (failover --accept-loss): "
-                "save what you need of them, then move the directory away: it is copied anew"
-            )
-        return not (self._is_new(note) and disk.differs(cluster, found.reached_line or found.line, there.forks))
+        return (cluster.data / "pg_wal").is_dir() and not preservation.needs_clone(cluster, found, note, there)
 
     def _is_new(self, note: Remark) -> bool:
         """Did hasys never have these data, or give them back since?"""
@@ -195,8 +210,9 @@ class Following:
         await source.ask(here.cluster, peer, here.node, here.password, leaves=True)
         return False
 
-    async def _remake(self, peer: Peer, there: Source, how: Way, why: str) -> None:
+    async def _remake(self, peer: Peer, there: Source, how: Way, note: Remark, why: str) -> None:
         here = self._here
+        verdict = await self._preserve(peer, there, note, rewrites=True)
         trouble = await remaking.rewind(here, peer, there) if how is Way.REWIND else why
         remark = await here.cluster.threads.run(disk.remark, here.cluster)
         if trouble and how is Way.REWIND and remark.note is Note.PRIMARY:
@@ -209,6 +225,8 @@ class Following:
             here.become(State.COPYING, f"{trouble}: from the start")
             await anyio.sleep(PATIENCE)
             return
+        if verdict.keep is Keep.WAL and verdict.commits:
+            here.record("CommitsDropped", f"{verdict.commits} that nobody had confirmed; it follows {peer.name}")
         self._behind, self._made = False, True
         await self._start(peer)
 
@@ -346,6 +364,6 @@ class Following:
     async def _is_made(self) -> None:
         """It streams: whatever was noted of it is over."""
         cluster = self._here.cluster
-        if self._noted and (await cluster.threads.run(disk.remark, cluster)).note is not Note.NONE:
+        if self._noted and (await cluster.threads.run(disk.remark, cluster)) != Remark():
             await cluster.threads.run(disk.mark, cluster, Note.NONE)
         self._noted = False

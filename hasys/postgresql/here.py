@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from hasys.postgresql.cluster import Cluster
 from hasys.postgresql.port import Standing, State
+from hasys.postgresql.safekeeping import Safekeeper
 from hasys.postgresql.server import Server
 from hasys.postgresql.settings import Settings
 from hasys.postgresql.writes import Writes
@@ -22,6 +23,7 @@ class Here:
     server: Server
     settings: Settings
     writes: Writes
+    safekeeper: Safekeeper
     told: Callable[[], None]
     record: Callable[[str, str], None]
     """An event: its reason, and the cause in one line."""

@@ -5,42 +5,39 @@ from __future__ import annotations
 import os
 import re
 import shutil
-import subprocess
-from collections.abc import Iterable
+from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import anyio
 
 from hasys.model.errors import HasysError
-from hasys.postgresql import disk, places, source
+from hasys.postgresql import disk, localfiles, places, source
 from hasys.postgresql.cluster import Cluster
-from hasys.postgresql.disk import Note, said
+from hasys.postgresql.disk import FIRST_USER_OID, Note, Remark
 from hasys.postgresql.here import Here
 from hasys.postgresql.port import Peer, State
 from hasys.postgresql.server import LONG
 from hasys.postgresql.source import Source
+from hasys.resources.port import Permanent
 
 PROGRESS = 2.0
 """Seconds between two looks at that."""
-USERS = 16384
-"""The first oid of what a user made."""
-_CHANGES = "need to copy"
-"""Says pg_rewind before it changes files."""
-_OWN = ("postgresql.conf", "pg_hba.conf", "pg_ident.conf")
-_RECORD = re.compile(r"rmgr: (\w+) .*? tx: +(\d+), .*? desc: (.*)")
+_WAL_FILES = re.compile(r"\.?[0-9A-F]{8}.*|archive_status|summaries|xlogtemp\..*|RECOVERY(XLOG|HISTORY)")
+_CHANGES = re.compile(r"need to copy|kB \(\d+%\) copied")
+"""pg_rewind prints the first before it changes files. Only the second is left in the output of a long run."""
 
 
 async def rewind(here: Here, peer: Peer, found: Source) -> str:
     """Take out of it what the primary does not have. Returns why that failed; "" it did not. If it failed before it
-    changed anything, the note says so: the copy is that of an old primary."""
+    changed anything, the note says so: the copy is that of an old primary. The caller has preserved the data."""
     here.become(State.REWINDING, f"takes out what {peer.name} does not have")
     await here.server.clear()
-    dropped = await here.cluster.threads.run(unconfirmed, here.cluster, found)
-    line = await here.cluster.threads.run(_line, here.cluster)
+    unchanged = await here.cluster.threads.run(_as_former_primary, here.cluster)
+    await here.cluster.threads.run(localfiles.save, here.cluster)
     await here.cluster.threads.run(disk.mark, here.cluster, Note.REWINDING)
     await here.cluster.threads.run(disk.may_open, here.cluster)
     here.settings.hold(wal_keep_size="100TB")  # its own recovery must not remove the log that the next step reads
-    kept = await here.cluster.threads.run(_settings, here.cluster)
     await here.cluster.threads.run(places.make, here.cluster, found.spaces)
     words = [
         "--progress",
@@ -53,24 +50,29 @@ async def rewind(here: Here, peer: Peer, found: Source) -> str:
     else:  # it would let the server recover with the settings that are among the data, and there are none
         await here.server.alone("select 1;")
     trouble = await here.server.use("pg_rewind", *words, within=LONG, environment=source.access(here.password))
-    await here.cluster.threads.run(_restore, here.cluster, kept)
-    if trouble and _CHANGES not in here.server.said:
-        await here.cluster.threads.run(disk.mark, here.cluster, Note.PRIMARY, line)  # its recovery has made it one
-    if dropped and not trouble:
-        here.record("CommitsDropped", f"{dropped} that nobody had confirmed; it follows {peer.name}")
+    await here.cluster.threads.run(localfiles.restore, here.cluster.data)
+    if trouble and not _CHANGES.search(here.server.said):
+        await here.cluster.threads.run(disk.stay_standby, here.cluster)
+        await here.cluster.threads.run(disk.write_remark, here.cluster, unchanged)
     return trouble
 
 
+def _as_former_primary(cluster: Cluster) -> Remark:
+    """Return the note for this data after the crash recovery of ``pg_rewind``, which turns a standby into a primary."""
+    note, control = disk.remark(cluster), disk.control(cluster)
+    timeline = max(note.line, control.line, control.reached_line) if control else note.line
+    return replace(note, note=Note.PRIMARY, line=note.line if note.note is Note.PRIMARY else timeline)
+
+
 async def copy(here: Here, peer: Peer, found: Source, why: str) -> str:
-    """Make it anew. Returns why that failed; "" it did not. Raises ``Permanent`` before anything was removed."""
+    """Make it anew. Returns why that failed; "" it did not. Raises ``Permanent`` before anything was removed.
+    The caller has preserved the data."""
     message = f"is copied from {peer.name}: {why}"
     here.become(State.COPYING, message)
     await here.server.clear()
     needed = await source.bytes_of(here.cluster, peer, here.password)
     spaces = await here.cluster.threads.run(places.free, here.cluster, found.spaces, needed)
-    await here.cluster.threads.run(lambda: disk.mark(here.cluster, Note.COPYING, spaces=spaces))
-    kept = await here.cluster.threads.run(_settings, here.cluster)
-    log = await here.cluster.threads.run(_wipe, here.cluster, spaces)
+    log = await here.cluster.threads.run(_wipe, here.cluster, spaces, found.spaces)
     await here.cluster.threads.run(places.make, here.cluster, found.spaces)
     words = ["-d", source.way(here.cluster, peer), "-D", str(here.cluster.data), "-c", "fast", "-X", "stream"]
     words.append("--no-clean")  # when it fails, the next one must find where the log is
@@ -79,7 +81,7 @@ async def copy(here: Here, peer: Peer, found: Source, why: str) -> str:
         tasks.start_soon(_show, here, peer, message)
         trouble = await here.server.use("pg_basebackup", *words, within=LONG, environment=source.access(here.password))
         tasks.cancel_scope.cancel()
-    await here.cluster.threads.run(_restore, here.cluster, kept)
+    await here.cluster.threads.run(localfiles.restore, here.cluster.data)
     return trouble
 
 
@@ -97,43 +99,12 @@ async def _show(here: Here, peer: Peer, message: str) -> None:
         here.become(State.COPYING, message, copied=found.arrived, size=found.size, rate=max(0.0, rate))
 
 
-def unconfirmed(cluster: Cluster, found: Source) -> int:
-    """Commits on this copy after the fork from the line of the source; those of hasys do not count. 0 too when its log
-    cannot be read."""
-    line = _line(cluster)
-    if (fork := found.forks.get(line)) is None:
-        return 0
-    words = [cluster.program("pg_waldump"), "-p", str(cluster.data / "pg_wal"), "-t", str(line), "-s", said(fork)]
-    log = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, errors="replace")
-    with log:
-        assert log.stdout is not None
-        return commits(log.stdout)
-
-
-def _line(cluster: Cluster) -> int:
-    """On which it wrote last."""
-    note, control = disk.remark(cluster), disk.control(cluster)
-    return note.line if note.note is Note.PRIMARY else control.line if control else 0
-
-
-def commits(records: Iterable[str]) -> int:
-    """In the output of ``pg_waldump``, without those that only carry a message of hasys."""
-    own, count = set(), 0
-    for record in filter(None, map(_RECORD.match, records)):
-        manager, transaction, text = record.groups()
-        if manager == "LogicalMessage" and 'prefix "hasys"' in text:
-            own.add(transaction)
-        elif manager == "Transaction" and text.startswith("COMMIT") and transaction not in own:
-            count += 1
-    return count
-
-
 def of_a_user(cluster: Cluster) -> str:
     """What a user made in it, as far as files tell; empty: nothing, as in a cluster that a package made."""
     for database in _numbers(cluster.data / "base"):
-        if database >= USERS:
+        if database >= FIRST_USER_OID:
             return f"database {database}"
-        if any(number >= USERS for number in _numbers(cluster.data / "base" / str(database))):
+        if any(number >= FIRST_USER_OID for number in _numbers(cluster.data / "base" / str(database))):
             return f"a table in database {database}"
     return "a tablespace" if _numbers(cluster.data / "pg_tblspc") else ""
 
@@ -145,18 +116,29 @@ def _numbers(folder: Path) -> list[int]:
         return []
 
 
-def _wipe(cluster: Cluster, spaces: Iterable[str]) -> Path | None:
-    """Remove what is there; directories stay: they may be mount points. Returns where its log is, if elsewhere."""
-    for space in spaces:
-        _empty(Path(space))
-    log = cluster.data / "pg_wal"
-    elsewhere = log.resolve() if log.is_symlink() else None
-    if elsewhere is not None:
-        _empty(elsewhere)
-        places.give(elsewhere, cluster.user)
-    _empty(cluster.data)
-    places.give(cluster.data, cluster.user)
-    return elsewhere
+def _wipe(cluster: Cluster, spaces: Sequence[str], wanted: Sequence[str]) -> Path | None:
+    """Remove the files of this replica, and return its WAL directory if that lies outside the data directory.
+
+    ``spaces`` are all its tablespace directories, and ``wanted`` are those of the primary. The directories themselves
+    stay, because they may be mount points. Raises ``Permanent`` before it removes anything.
+    """
+    link, noted = cluster.data / "pg_wal", disk.remark(cluster).wal
+    wal = link.resolve() if link.is_symlink() else Path(noted) if noted else None
+    # A tablespace directory can also hold a cluster of another version, and a WAL disk can hold an archive.
+    own = re.compile(rf"PG_{cluster.version}_\d+")
+    patterns = {**{Path(space): own for space in wanted}, **({wal: _WAL_FILES} if wal else {})}
+    for directory, pattern in patterns.items():
+        for path in sorted(directory.glob("*")):
+            if not pattern.fullmatch(path.name) and not (path.is_dir() and not any(path.iterdir())):
+                raise Permanent(f"{path} is not part of this replica, and a clone needs an empty {directory}; move it")
+    localfiles.save(cluster)
+    disk.write_remark(cluster, Remark(Note.COPYING, spaces=tuple(spaces), wal=str(wal or "")))
+    for path in (path for space in spaces for path in Path(space).glob("*") if own.fullmatch(path.name)):
+        shutil.rmtree(path)
+    for directory in (*patterns, cluster.data):
+        _empty(directory)
+        places.give(directory, cluster.user)
+    return wal
 
 
 def _empty(folder: Path) -> None:
@@ -165,15 +147,3 @@ def _empty(folder: Path) -> None:
             shutil.rmtree(entry.path)
         else:
             os.unlink(entry.path)
-
-
-def _settings(cluster: Cluster) -> dict[Path, bytes]:
-    """The node's own, where they are among the data."""
-    files = [cluster.data / name for name in _OWN] if not cluster.debian else []
-    return {file: file.read_bytes() for file in files if file.exists()}
-
-
-def _restore(cluster: Cluster, kept: dict[Path, bytes]) -> None:
-    for file, content in kept.items():
-        file.write_bytes(content)
-        shutil.chown(file, cluster.user)

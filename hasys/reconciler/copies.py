@@ -20,7 +20,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import HasysError, Refused
 from hasys.postgresql.cluster import find
-from hasys.postgresql.copy import Copy
+from hasys.postgresql.copy import HIDDEN, Copy
 from hasys.postgresql.port import Peer, Standing, State
 from hasys.postgresql.threads import Threads
 from hasys.quarantine import Quarantine
@@ -41,8 +41,6 @@ log = logging.getLogger(__name__)
 
 AGAIN = 1.0
 """Seconds until a copy that could not be stopped is stopped again."""
-HIDDEN = ".copies."
-"""Before the name of a group: its copies' own traces, which are no traces of the group."""
 BROKEN_AGAIN = 30.0
 """Seconds until a copy that does not go on by itself is looked at again: somebody may have mended it."""
 
@@ -67,7 +65,7 @@ def opener(secret: Path, quarantine: Quarantine) -> Opens:
         found = await Threads().run(find, cluster)
         group = home.place.group.removeprefix(HIDDEN)
         password = await to_thread.run_sync(password_of, secret, group, home.place.name)
-        return Copy(found, home, home.place.node, password, told, event, clients)
+        return Copy(found, home, home.place.node, password, told, event, clients, quarantine=quarantine)
 
     return opened
 

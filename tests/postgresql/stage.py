@@ -33,6 +33,7 @@ from hasys.postgresql.cluster import Cluster, find
 from hasys.postgresql.copy import Copy
 from hasys.postgresql.port import Peer, Standing, State
 from hasys.postgresql.sql import Session, Unanswered
+from hasys.quarantine import Quarantine
 from hasys.resources.cgroup import Cgroup, find_mount
 from hasys.resources.output import Outputs
 from hasys.resources.port import Place
@@ -124,6 +125,7 @@ class Node:
         self.stage, self.name, self.host = stage, f"n{number}", f"{NETWORK}.{stage.hosts + number}"
         self.folder = stage.folder / self.name
         self.cgroup = Cgroup(stage.cgroup.path / self.name)
+        self.quarantine = Quarantine(self.folder / "quarantine")
         self.cut = False
         """From the store."""
         self.deaf = 0
@@ -181,7 +183,7 @@ class Node:
         run.mkdir(parents=True, exist_ok=True)
         outputs = Outputs(run / "output")
         home = Home(Place(self.name, "db", "pg", 1), self.cgroup, self.cgroup, Records(run / "resources"), outputs)
-        self.copy = Copy(self.cluster, home, self.name, PASSWORD, self._tell, self._note)
+        self.copy = Copy(self.cluster, home, self.name, PASSWORD, self._tell, self._note, quarantine=self.quarantine)
 
     def _tell(self) -> None:
         if self.states[-1:] != [self.state]:

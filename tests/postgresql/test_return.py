@@ -229,24 +229,6 @@ async def test_a_rewind_whose_source_dies_is_tried_again_and_no_data_are_given_u
     assert await primary.rows() == []
 
 
-async def test_what_was_confirmed_and_given_up_is_kept_on_every_copy_that_has_it(three: Stage) -> None:
-    """An operator let the third go on. The partner has all confirmed commits too, and comes back first."""
-    primary, partner, third = three.primary, three.partner, three.third
-    await third.power_off()
-    await primary.ask("insert into r values (1)")
-    for node in (primary, partner):
-        await node.power_off()
-    three.store.record = three.store.record.giving_up("n9").giving_up(third.name)  # the first choice did not start
-    await three.take_over(third)
-    for node in (partner, primary):
-        await node.follow()
-        await three.until(lambda node=node: node.state is State.BROKEN)
-        assert "confirmed commits that were given up" in node.copy.standing.message
-        shutil.rmtree(node.data)
-        await node.follow()
-        await three.until(lambda node=node: node.state in BACK)
-
-
 async def test_a_clone_of_the_machine_that_was_used_on_its_own_is_not_overwritten() -> None:
     """It has the identifier of the primary's data, and tables that nobody else has."""
     async with stage(2) as two:

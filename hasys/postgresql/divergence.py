@@ -1,0 +1,207 @@
+"""Find the WAL that a replica has and its primary lacks, and decide how much of the replica must be kept.
+
+The functions that take a cluster read its files. Call them in a thread, while the server is down.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import tempfile
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+
+from hasys.model.copies import Copies
+from hasys.postgresql import disk
+from hasys.postgresql.cluster import Cluster
+from hasys.postgresql.disk import Control, Note, Remark
+from hasys.postgresql.source import Source
+
+_SEGMENT = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})")
+_RECORD = re.compile(r"rmgr: (Transaction|LogicalMessage) .*? tx: +(\d+), .*? desc: (.*)")
+_END_OF_WAL = re.compile(
+    r"error in WAL record at ([0-9A-F]+/[0-9A-F]+)|could not (find|open) file|could not find a valid record after"
+)
+"""pg_waldump reports the end of the WAL as an error. After any other error, the number of commits is unknown."""
+
+
+class Keep(StrEnum):
+    """The part of a replica that goes to the quarantine before the replica is rewound or cloned."""
+
+    NOTHING = "nothing"
+    WAL = "wal"
+    """Only the diverged WAL segments."""
+    EVERYTHING = "everything"
+    """A data directory that can be started."""
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """A range of WAL on one timeline."""
+
+    timeline: int
+    start: int
+    end: int | None = None
+    """None if the range extends to the end of the WAL."""
+
+
+@dataclass(frozen=True, slots=True)
+class Segment:
+    """A WAL segment file."""
+
+    name: str
+    timeline: int
+    start: int
+    end: int
+
+
+def history(forks: Mapping[int, int], timeline: int) -> list[Span]:
+    """Return the spans that lead to ``timeline``. ``forks`` has the position at which each ancestor ended."""
+    spans, start = [], 0
+    for ancestor, end in sorted(forks.items()):
+        if ancestor < timeline:
+            spans.append(Span(ancestor, start, end))
+            start = end
+    return [*spans, Span(timeline, start)]
+
+
+def diverged(own: Sequence[Span], source: Sequence[Span]) -> list[Span]:
+    """Return the parts of the history ``own`` that are not in the history ``source``."""
+    for index, mine in enumerate(own):
+        theirs = source[index]
+        if (mine.timeline, mine.start) != (theirs.timeline, theirs.start):
+            return list(own[index:])
+        if theirs.end is not None and (mine.end is None or mine.end > theirs.end):
+            return [Span(mine.timeline, theirs.end, mine.end), *own[index + 1 :]]
+        if mine.end != theirs.end:
+            return list(own[index + 1 :])
+    return []
+
+
+def reuses_timeline(own: Sequence[Span], source: Sequence[Span]) -> bool:
+    """Return whether the two histories give the same number to different timelines. Such a replica must be cloned."""
+    starts = {span.timeline: span.start for span in source}
+    return any(starts.get(span.timeline, span.start) != span.start for span in own)
+
+
+def was_synchronous_failover(spans: Sequence[Span], record: Copies, source: Source) -> bool:
+    """Return whether the replica that ended the diverged timeline had every synchronously acknowledged commit.
+
+    The store allows only such a replica to take over, unless an operator forces a failover or another site takes over.
+    Both set ``given_up``. A site or a restored store may not have known the newest timelines, but it then skips
+    timeline numbers, so the successor must have the very next number.
+    """
+    first = spans[0].timeline
+    return first > record.given_up and first in source.forks and first + 1 in (*source.forks, source.line)
+
+
+def what_to_keep(commits: int | None, *, synchronous: bool, max_sessions: int) -> Keep:
+    """Decide what to keep of a replica whose diverged WAL has this many commits; None stands for an unknown number.
+
+    ``synchronous`` means that the failover was synchronous and that no stored setting turns ``synchronous_commit``
+    off. The commits were then waiting for the standby. The WAL is kept all the same, because a session can change that
+    setting without leaving a trace. Each session waits for at most one commit, so more commits than sessions prove
+    that some were acknowledged.
+    """
+    if commits == 0:
+        return Keep.NOTHING
+    return Keep.WAL if synchronous and (commits is None or commits <= max_sessions) else Keep.EVERYTHING
+
+
+def own_history(cluster: Cluster, control: Control, note: Remark, source: Source) -> list[Span] | None:
+    """Return the history of the newest timeline on which this replica has WAL, or None if its history file is lost."""
+    files = {timeline: file.read_text("utf-8", "replace") for timeline, file in disk.lines(cluster).items()}
+    forks = {timeline: disk.forks(text) for timeline, text in files.items() if disk.UNUSED not in text}
+    head = max(control.line, control.reached_line)
+    if note.note is Note.PRIMARY and note.line in forks:
+        head = max(head, note.line)
+    # The control file names a new timeline only some time after a standby has received WAL on it.
+    replayed = max(control.reached, control.checkpoint)
+    for timeline in sorted({segment.timeline for segment in segments(cluster, source.segment)}):
+        if not control.was_open and forks.get(timeline, {}).get(head, -1) >= replayed:
+            head = timeline
+    if head in forks or head == 1:
+        return history(forks.get(head, {}), head)
+    return history(source.forks, head) if head in (*source.forks, source.line) else None
+
+
+def segments(cluster: Cluster, size: int) -> list[Segment]:
+    """Return the segment files in ``pg_wal``, ordered by name. ``size`` is the size of a segment in bytes."""
+    found = []
+    for match in filter(None, map(_SEGMENT.fullmatch, sorted(os.listdir(cluster.data / "pg_wal")))):
+        start = (int(match[2], 16) << 32) + int(match[3], 16) * size
+        found.append(Segment(match[0], int(match[1], 16), start, start + size))
+    return found
+
+
+def segments_of(cluster: Cluster, span: Span, size: int) -> list[Segment]:
+    """Return the segment files that hold WAL of ``span``, without those that are only preallocated."""
+    return [
+        segment
+        for segment in segments(cluster, size)
+        if segment.timeline == span.timeline
+        and segment.end > span.start
+        and (span.end is None or segment.start < span.end)
+        and _is_written(cluster, segment)
+    ]
+
+
+def _is_written(cluster: Cluster, segment: Segment) -> bool:
+    """Return whether the first page header has the address of the segment. A recycled file has an older one."""
+    with (cluster.data / "pg_wal" / segment.name).open("rb") as file:
+        address = file.read(16)[8:]  # xlp_pageaddr
+    return segment.start in (int.from_bytes(address, "little"), int.from_bytes(address, "big"))
+
+
+def count_commits(cluster: Cluster, control: Control, spans: Iterable[Span], size: int) -> int | None:
+    """Return the number of user commits in these spans, or None if they cannot all be read."""
+    total = 0
+    for span in spans:
+        if (count := _count_span(cluster, control, span, size)) is None:
+            return None
+        total += count
+    return total
+
+
+def _count_span(cluster: Cluster, control: Control, span: Span, size: int) -> int | None:
+    present = segments_of(cluster, span, size)
+    if span.end is not None and span.end <= span.start:
+        return 0
+    if not present or present[0].start > span.start:
+        # PostgreSQL removes only WAL that precedes a checkpoint. Without one, no WAL was ever written here.
+        return 0 if not present and max(control.checkpoint + 1, control.reached) <= span.start else None
+    argv = [cluster.program("pg_waldump"), "-p", str(cluster.data / "pg_wal"), "-t", str(span.timeline)]
+    argv += ["-s", disk.said(span.start), *(["-e", disk.said(span.end)] if span.end is not None else [])]
+    with tempfile.TemporaryFile("w+", errors="replace") as errors:
+        try:
+            dump = subprocess.Popen(
+                argv, stdout=subprocess.PIPE, stderr=errors, text=True, errors="replace", env={"LC_ALL": "C"}
+            )
+        except OSError:  # Red Hat ships pg_waldump in postgresql-contrib
+            return None
+        with dump:
+            assert dump.stdout is not None
+            count = commits_in(dump.stdout)
+        errors.seek(0)
+        if dump.returncode == 0:
+            return count
+        end = _END_OF_WAL.search(errors.read())
+    if end is None or span.end is not None:
+        return None
+    # pg_waldump reports a damaged record like the end of the WAL. It must have got at least to the last checkpoint.
+    last_read = disk.position(end[1]) if end[1] else present[-1].end if end[2] else span.start - 1
+    return count if last_read >= control.checkpoint else None
+
+
+def commits_in(records: Iterable[str]) -> int:
+    """Count commits and prepared transactions in the output of ``pg_waldump``, without those of hasys itself."""
+    own, count = set(), 0
+    for record in filter(None, map(_RECORD.match, records)):
+        manager, transaction, text = record.groups()
+        if manager == "LogicalMessage" and 'prefix "hasys"' in text:
+            own.add(transaction)
+        elif manager == "Transaction" and text.startswith(("COMMIT", "PREPARE")) and transaction not in own:
+            count += 1
+    return count
