@@ -11,7 +11,7 @@ from typing import NoReturn
 
 import anyio
 
-from hasys.postgresql import disk, localfiles, places, preservation, remaking, source, typos
+from hasys.postgresql import archive, disk, localfiles, places, preservation, remaking, source, typos
 from hasys.postgresql.decisions import Way, follows, log_is_gone, may_touch, way
 from hasys.postgresql.disk import Note, Remark
 from hasys.postgresql.divergence import Keep
@@ -172,6 +172,8 @@ class Following:
     async def _preserve(self, peer: Peer, there: Source, note: Remark, *, rewrites: bool) -> preservation.Verdict:
         """Quarantine what would be lost. Raises ``Permanent`` if there is no space for it."""
         here = self._here
+        if note.note is Note.PRIMARY:
+            await archive.catch_up(here, there)
         here.become(State.STARTING, f"keeps any data that {peer.name} lacks")
         preserve = partial(preservation.preserve, here.safekeeper, self._book.record, there, peer.name)
         return await here.cluster.threads.run(lambda: preserve(is_new=self._is_new(note), rewrites=rewrites))

@@ -12,7 +12,7 @@ from pathlib import Path
 import anyio
 
 from hasys.model.errors import HasysError
-from hasys.postgresql import disk, localfiles, places, source
+from hasys.postgresql import archive, disk, localfiles, places, source
 from hasys.postgresql.cluster import Cluster
 from hasys.postgresql.disk import FIRST_USER_OID, Note, Remark
 from hasys.postgresql.here import Here
@@ -51,7 +51,9 @@ async def rewind(here: Here, peer: Peer, found: Source) -> str:
         await here.server.alone("select 1;")
     trouble = await here.server.use("pg_rewind", *words, within=LONG, environment=source.access(here.password))
     await here.cluster.threads.run(localfiles.restore, here.cluster.data)
-    if trouble and not _CHANGES.search(here.server.said):
+    if not trouble:
+        await here.cluster.threads.run(archive.forget_inherited, here.cluster)
+    elif not _CHANGES.search(here.server.said):
         await here.cluster.threads.run(disk.stay_standby, here.cluster)
         await here.cluster.threads.run(disk.write_remark, here.cluster, unchanged)
     return trouble

@@ -1,0 +1,68 @@
+"""The WAL archive has no gap once a former primary has returned, or the missing files are in the quarantine."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from hasys.postgresql.port import State
+from tests.postgresql.quarantined import clear, only_entry
+from tests.postgresql.stage import Node, Stage
+
+pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
+
+
+@pytest.fixture
+async def archive(three: Stage, request: pytest.FixtureRequest) -> AsyncIterator[Path]:
+    """The archive of the primary. The directory does not exist yet, so its archive_command fails."""
+    primary, directory = three.primary, three.folder / f"archive-{id(request)}"
+    clear(primary)
+    before = primary.cluster.config.read_text()
+    primary.cluster.config.write_text(f"{before}archive_command = 'test ! -e {directory}/%f && cp %p {directory}/%f'\n")
+    await primary.stop()  # a reload would reach the archiver at an unknown time
+    await three.take_over(primary)
+    await three.paired(primary)
+    yield directory
+    primary.cluster.config.write_text(before)
+    await primary.ask("select pg_reload_conf()")
+
+
+async def fill_segment(primary: Node, row: int) -> str:
+    """Complete a WAL segment, and return its name."""
+    await primary.ask("insert into r values ($1)", row)
+    return str(await primary.one("select pg_walfile_name(pg_switch_wal())"))
+
+
+async def lose_primary(three: Stage, *, crash: bool) -> tuple[Node, set[str]]:
+    """Move the primary role. Return the former primary and two segments that it has not archived."""
+    primary, partner = three.primary, three.partner
+    segments = {await fill_segment(primary, row) for row in (1, 2)}
+    await primary.ask("insert into r values (3)")
+    await (primary.power_off() if crash else primary.stop())
+    await three.take_over(partner)
+    return primary, segments
+
+
+@pytest.mark.parametrize("crash", [True, pytest.param(False, marks=pytest.mark.deep)])
+async def test_a_former_primary_archives_its_backlog_before_it_follows(
+    three: Stage, archive: Path, crash: bool
+) -> None:
+    former, segments = await lose_primary(three, crash=crash)
+    os.mkdir(archive)
+    shutil.chown(archive, "postgres")
+    await former.follow()
+    await three.until(lambda: former.state in (State.FOLLOWING, State.IN_STEP))
+    assert segments <= set(os.listdir(archive))
+    assert former.quarantine.entries() == []
+
+
+@pytest.mark.deep
+async def test_segments_that_cannot_be_archived_are_quarantined(three: Stage, archive: Path) -> None:
+    former, segments = await lose_primary(three, crash=True)
+    await former.follow()
+    await three.until(lambda: former.state in (State.FOLLOWING, State.IN_STEP))
+    assert segments <= {file.name for file in (only_entry(former).location / "wal").iterdir()}
