@@ -9,7 +9,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.model.errors import HasysError
-from hasys.postgresql import disk, localfiles, places
+from hasys.postgresql import disk, localfiles, places, unlogged
 from hasys.postgresql.backup import Backup
 from hasys.postgresql.cluster import Cluster
 from hasys.postgresql.disk import Note
@@ -147,6 +147,7 @@ class Copy:
         other copy stays a standby, which somebody may promote."""
         here = self._here
         await here.cluster.threads.run(localfiles.restore, here.cluster.data)
+        await here.cluster.threads.run(unlogged.reveal, here.cluster)
         if primary:
             await here.cluster.threads.run(disk.may_open, here.cluster)
             await here.server.alone(f"drop role {ROLE};")  # nobody needs a superuser whom nobody knows

@@ -11,7 +11,7 @@ from typing import NoReturn
 
 import anyio
 
-from hasys.postgresql import archive, disk, localfiles, places, preservation, remaking, source, typos
+from hasys.postgresql import archive, disk, localfiles, places, preservation, remaking, source, typos, unlogged
 from hasys.postgresql.decisions import Way, follows, log_is_gone, may_touch, way
 from hasys.postgresql.disk import Note, Remark
 from hasys.postgresql.divergence import Keep
@@ -120,6 +120,7 @@ class Following:
         """From a server that is down to one that follows."""
         here = self._here
         await here.server.clear()
+        await here.cluster.threads.run(unlogged.reveal, here.cluster)
         await here.cluster.threads.run(localfiles.restore, here.cluster.data)
         found = await here.cluster.threads.run(disk.control, here.cluster)
         note = await here.cluster.threads.run(disk.remark, here.cluster)
@@ -261,6 +262,9 @@ class Following:
         """One look at a server that runs."""
         here = self._here
         if peer != self._followed:
+            if await here.cluster.threads.run(unlogged.are_hidden, here.cluster):
+                await here.server.stop(STOP)  # it was started to be promoted, and must not replay WAL like that
+                return
             self._follow(peer)
             self._typo_at = -typos.LOOK  # one may keep the server from reading that
         if not await here.server.ready(lambda where: here.become(State.STARTING, f"recovers: {where}"), PATIENCE):
