@@ -20,6 +20,7 @@ from hasys.postgresql.locales import unknown
 from hasys.postgresql.overridden import come_last, is_overridden
 from hasys.postgresql.port import Book, Peer, State
 from hasys.postgresql.room import wanting
+from hasys.postgresql.server import servers_in
 from hasys.postgresql.source import NoAnswer, Source
 from hasys.postgresql.sql import Unanswered
 from hasys.postgresql.upkeep import refresh_standby
@@ -119,6 +120,7 @@ class Following:
     async def _begin(self, peer: Peer) -> None:
         """From a server that is down to one that follows."""
         here = self._here
+        await here.cluster.threads.run(self._spare_foreign_server, peer)
         await here.server.clear()
         await here.cluster.threads.run(unlogged.reveal, here.cluster)
         await here.cluster.threads.run(localfiles.restore, here.cluster.data)
@@ -182,14 +184,28 @@ class Following:
     def _is_of_use(self, found: disk.Control, note: Remark, peer: Peer, there: Source) -> bool:
         """Have these data a history in common with the source? Raises ``Permanent`` if somebody may want them."""
         cluster = self._here.cluster
-        if found.system != there.system or (found.was_open and self._is_new(note)):
-            if made := remaking.of_a_user(cluster):
-                raise Permanent(
-                    f"{cluster.data} is no copy of the cluster on {peer.name}, and holds {made}: "
-                    "move the directory away if nobody needs it"
-                )
+        if self._is_unrelated(found, note, peer, there.system):
             return False
         return (cluster.data / "pg_wal").is_dir() and not preservation.needs_clone(cluster, found, note, there)
+
+    def _spare_foreign_server(self, peer: Peer) -> None:
+        """Raise ``Permanent`` before hasys stops a running server whose data it would then refuse to replace."""
+        cluster = self._here.cluster
+        note = disk.remark(cluster)
+        if self._is_new(note) and servers_in(cluster.data) and (found := disk.control(cluster)):
+            self._is_unrelated(found, note, peer, self._book.record.system or found.system)
+
+    def _is_unrelated(self, found: disk.Control, note: Remark, peer: Peer, system: str) -> bool:
+        """Return whether this data is not a replica of the cluster ``system``. Raise ``Permanent`` if it has tables."""
+        cluster = self._here.cluster
+        if found.system == system and not (found.was_open and self._is_new(note)):
+            return False
+        if made := remaking.of_a_user(cluster):
+            raise Permanent(
+                f"{cluster.data} is no copy of the cluster on {peer.name}, and holds {made}: "
+                "move the directory away if nobody needs it"
+            )
+        return True
 
     def _is_new(self, note: Remark) -> bool:
         """Did hasys never have these data, or give them back since?"""

@@ -24,8 +24,10 @@ from hasys.cli.new.common import (
 from hasys.cli.session import talk
 from hasys.files import PUBLIC, write_new
 from hasys.model.errors import HasysError, Refused
+from hasys.postgresql import adoption, unlogged
 from hasys.postgresql import cluster as clusters
 from hasys.postgresql.settings import verifier
+from hasys.resources.port import Permanent
 
 ALONE = ("GoOn", "Wait")
 ETC = Path("/etc/postgresql")
@@ -79,6 +81,7 @@ def make(
     here = this_server()
     name = cluster or only_one()
     found = clusters.find(name)
+    check_source(found)
     virtual = virtual_address(address or asked_address())
     reading = virtual_address(readers, "--read-address") if readers else None
     if reading is not None and reading.ip == virtual.ip:
@@ -97,6 +100,8 @@ def make(
     write_new(file, manifest(file, group, nodes, name, virtual, alone, reading, places), PUBLIC)
     click.echo(f"{file}: the group {group}: PostgreSQL {name} of {here}, copied to {', '.join(nodes[1:])}")
     places.tell(file)
+    if unlogged.exist(found):
+        click.echo("  PostgreSQL does not replicate unlogged tables, so they are empty after a switchover or failover")
     if not at_once:
         click.echo(f"  now: hasys apply -f {file} --wait")
     password = first_password(found)
@@ -104,6 +109,14 @@ def make(
     if password and reading is not None:
         keep_password(reading.ip, password)
     click.echo(f"  then: psql -h {virtual.ip} -U postgres      {known}")
+
+
+def check_source(cluster: clusters.Cluster) -> None:
+    """Raise :class:`Refused` if this cluster is a standby or an unfinished restore."""
+    try:
+        adoption.check_can_lead(cluster, is_managed=False)
+    except Permanent as error:
+        raise Refused(str(error)) from None
 
 
 def manifest(
