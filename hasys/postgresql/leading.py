@@ -12,7 +12,7 @@ from contextlib import suppress
 import anyio
 
 from hasys.model.copies import Begin, Copies, Lead
-from hasys.postgresql import disk
+from hasys.postgresql import adoption, disk, unlogged
 from hasys.postgresql.access import get_in, let_in
 from hasys.postgresql.asking import answered
 from hasys.postgresql.disk import Note, forks
@@ -133,10 +133,13 @@ class Leading:
         here.become(State.STARTING)
         known_cramped = here.server.cramped
         if not here.server.runs():
+            is_managed = bool(record.system) or await here.cluster.threads.run(here.settings.lasting.exists)
+            await here.cluster.threads.run(lambda: adoption.check_can_lead(here.cluster, is_managed=is_managed))
             await here.server.clear()
             await here.cluster.threads.run(here.cluster.renew)
             await here.cluster.threads.run(self._check, record)
             await here.cluster.threads.run(here.settings.last)
+            await here.cluster.threads.run(unlogged.protect, here.cluster)
             if not record.primary:
                 await self._make_role()
             elif record.primary == here.node:
@@ -256,6 +259,7 @@ class Leading:
             while await here.server.session.one("select pg_is_in_recovery()"):  # noqa: ASYNC110  # it has no event
                 await anyio.sleep(0.005)
         await here.cluster.threads.run(disk.stay_standby, here.cluster)
+        await unlogged.finish(here.server)
         line = await here.server.session.one(_LINE)
         if line != number:
             raise Temporary(f"PostgreSQL began line {line} instead of {number}")
