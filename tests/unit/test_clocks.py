@@ -54,6 +54,7 @@ LABELS = {
     "store/held.py": "whether the states that an operator brings were written just now",
     "store/etcd/former.py": "the name of a log that is set aside",
     "store/etcd/upkeep.py": "how long a certificate is still valid",
+    "quarantine.py": "the time and the name of an entry, for display",
     "cli/etcdfiles.py": "whether a certificate has ended",
 }
 
