@@ -1,0 +1,56 @@
+"""When all nodes shut down together, the last one does not wait for a drain whose end no leader can record."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from hasys.cli import handover
+from hasys.config.reading import load
+from hasys.model.errors import HasysError
+from tests.unit.cli import virtual_time
+from tests.unit.cli.fake import FakeCluster, web_group
+
+
+def shutdown_time(folders: Path, monkeypatch: pytest.MonkeyPatch, *, majority: bool, lease_until: float) -> float:
+    """Return how long n1 waits for a drain that is stored and never ends."""
+    cluster = FakeCluster()
+    cluster.put(web_group())
+    cluster.view.cluster.quorum = majority
+
+    @asynccontextmanager
+    async def connect(_socket: Path, timeout: float) -> AsyncIterator[SimpleNamespace]:
+        async def status() -> dict[str, object]:
+            return {"groups": [{"permitted": virtual_time.now() < lease_until, "remaining_ms": 0}]}
+
+        yield SimpleNamespace(status=status)
+
+    monkeypatch.setattr("hasys.cli.handover._own_cluster", lambda _config: cluster)
+    monkeypatch.setattr("hasys.cli.handover._ask_for_time", lambda _seconds: None)
+    monkeypatch.setattr("hasys.guard.client.connect", connect)
+
+    async def shut_down() -> float:
+        with pytest.raises(HasysError):
+            await handover._hand_over(load(folders / "n1"))
+        return virtual_time.now()
+
+    return virtual_time.run(shut_down())
+
+
+@pytest.mark.parametrize(
+    ("majority", "lease_until", "expected"),
+    [
+        pytest.param(False, 1.0, 5.0, id="ends soon once the majority and the lease are gone"),
+        pytest.param(False, 40.0, 40.0, id="waits while a group may still be stopping in order"),
+        pytest.param(True, 1.0, 70.0, id="waits for the stop timeout while there is a majority"),
+    ],
+)
+def test_shutdown_drain(
+    folders: Path, monkeypatch: pytest.MonkeyPatch, majority: bool, lease_until: float, expected: float
+) -> None:
+    took = shutdown_time(folders, monkeypatch, majority=majority, lease_until=lease_until)
+    assert took == pytest.approx(expected, abs=1.0)
