@@ -2,13 +2,15 @@
 
 There an operator may have begun another history (:mod:`hasys.store.histories`). Whoever knows that nobody did tells
 the others: a leader with each round, a voter with its vote. A leader that nobody can tell asks the stores of the other
-sites. Who answers in this history has begun no other one.
+sites. Who answers in this history has begun no other one. With voters at three or more sites, a majority of the sites
+decides without the others, once there has been time to meet a cluster generation that is reachable.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
+from hasys.config import Member
 from hasys.model.errors import Refused, Unavailable
 from hasys.store.raft.elections import NEVER, Elections
 from hasys.store.raft.leading import Heartbeats
@@ -23,6 +25,15 @@ SETTLED = 10.0
 """Seconds after its start for which a member looks for a leader of its own history."""
 MET = 15.0
 """Seconds for which who was met counts as there: it dials again each second."""
+SITE_MAJORITY_WAIT = SETTLED + 3.0
+"""Seconds for which a majority of the sites must have answered before it decides alone. By then each of its members
+has dialed the silent sites, and has left if it met a later cluster generation there."""
+
+
+def voting_sites(members: Iterable[Member]) -> frozenset[str]:
+    """Return the sites that have a voter if there are at least three, and otherwise none."""
+    sites = frozenset(member.site for member in members if member.votes)
+    return sites if len(sites) >= 3 else frozenset()
 
 
 def yields(mine: int, serves: bool, theirs: int, they_serve: bool) -> bool:
@@ -49,6 +60,8 @@ class Rivals:
         """When it was last known that there are none, since this process began."""
         self._met = "", NEVER
         """A member with another history that serves, and when."""
+        self._site_majority: tuple[int, float] | None = None
+        """The term in which a majority of the sites answers this leader, and since when."""
         self.behind = 0
         """See ``EngineStatus``."""
         self.handed_over: Callable[[], bool] = lambda: False
@@ -73,11 +86,35 @@ class Rivals:
             return ()
         me, members = self._state.membership.get(self._state.name), self._state.membership.members
         others = [m.name for m in members if me is not None and m.site != me.site]
-        progress = self._followers.progress
-        return tuple(name for name in others if name not in progress or not progress[name].match)
+        progress, outvoted = self._followers.progress, self._outvoted()
+        silent = (name for name in others if name not in progress or not progress[name].match)
+        return tuple(name for name in silent if name not in outvoted)
+
+    def _outvoted(self) -> frozenset[str]:
+        """Return the members that need not answer because a majority of the sites has."""
+        term, since = self._site_majority or (0, self._state.now)
+        if term != self._state.term or self._state.now < since + SITE_MAJORITY_WAIT or self.rival():
+            return frozenset()
+        members = self._state.membership.members
+        sites = voting_sites(members)
+        return frozenset(member.name for member in members if member.site in sites)
+
+    def _watch_site_majority(self) -> None:
+        members, progress = self._state.membership.members, self._followers.progress
+        connected = {name for name, one in progress.items() if one.match and one.connected and one.voting}
+        answering = {m.site for m in members if m.votes and m.name in (self._state.name, *connected)}
+        sites = voting_sites(members)
+        if not sites or 2 * len(answering) <= len(sites):
+            self._site_majority = None
+        elif self._site_majority is None or self._site_majority[0] != self._state.term:
+            self._site_majority = self._state.term, self._state.now
 
     def look(self) -> None:
         """As the leader."""
+        if self.ago is None:
+            self._watch_site_majority()
+        else:
+            self._site_majority = None
         if not self.silent():
             self.told()
 
