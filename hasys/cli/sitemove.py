@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 
 import click
 
@@ -14,6 +15,7 @@ from hasys.cli.language import tell
 from hasys.cli.session import Cluster, Seconds, talk, timeout_option, within
 from hasys.model.errors import Conflict, HasysError, Refused, Unavailable, Unknown
 from hasys.model.timing import show
+from hasys.placement.destinations import SYNC_TIMEOUT
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -25,6 +27,17 @@ _SPARE = 30.0
 STOP_TIME = 120.0
 _UNKNOWN = "no answer"
 FIRST = "the first site"
+
+
+@dataclass(frozen=True, slots=True)
+class _Plan:
+    """A site move to which the leader has found no obstacle."""
+
+    status: api.StatusResponse
+    leader: api.NodeView
+    """The member that will lead at the new site."""
+    destinations: Mapping[str, str]
+    """Group -> the node there on which it can start. A leader of an earlier version reports none."""
 
 
 @click.command("move")
@@ -40,14 +53,14 @@ def move(site: str, stop_time: float, yes: bool, timeout: float) -> None:
     The groups stop, SITE leads from then on, and the groups that may run there start there. SITE is its name, or that
     of a node there; the first site may have none.
     """
-    known, to = talk(lambda cluster: _look(cluster, site))
-    place = to.site or FIRST
-    for line in _warning(known, to.site):
+    plan = talk(lambda cluster: _look(cluster, site))
+    place = plan.leader.site or FIRST
+    for line in _warning(plan):
         tell(line, err=True)
     tell(f"If they have not stopped within {show(stop_time)}, they start again where they were.", err=True)
     if not yes:
         click.confirm(f"Move everything to {place}", abort=True, err=True)
-    talk(lambda cluster: _move(cluster, known, to, stop_time, timeout))
+    talk(lambda cluster: _move(cluster, plan, stop_time, timeout))
     tell(f"everything has moved to {place}")
 
 
@@ -60,18 +73,41 @@ async def go_ahead(cluster: Cluster, timeout: float) -> None:
         return known
 
     leader = (await within(timeout, alone(), lambda: "the other site still serves")).cluster.leader
-    await _move(cluster, *await _look(cluster, leader), STOP_TIME, timeout)
+    await _move(cluster, await _look(cluster, leader), STOP_TIME, timeout)
 
 
-async def _move(cluster: Cluster, known: api.StatusResponse, to: api.NodeView, limit: float, timeout: float) -> None:
-    names = [group.name for group in known.groups if not group.stopped]
-    await _stop_and_move(cluster, to.name, names, limit)
+async def _move(cluster: Cluster, plan: _Plan, limit: float, timeout: float) -> None:
+    to = plan.leader
+    await _prepare(cluster, to.name)
+    groups = [group for group in (await cluster.status()).groups if not _stays_stopped(group)]
+    await _stop_and_move(cluster, to.name, [group.name for group in groups], limit)
     tell(f"{to.site or FIRST} leads from now on: the groups start")
-    await _until_all_run(cluster, to.site, names, timeout)
+    expected = [group.name for group in groups if group.name in plan.destinations or group.phase != "Blocked"]
+    await _until_all_run(cluster, to.site, expected, timeout)
 
 
-async def _look(cluster: Cluster, site: str) -> tuple[api.StatusResponse, api.NodeView]:
-    """The status, and the node that is to lead there. Raises ``Refused`` when something is in the way."""
+def _stays_stopped(group: api.GroupView) -> bool:
+    return group.stopped or (group.paused and group.phase == "Stopped")
+
+
+async def _prepare(cluster: Cluster, to: str) -> None:
+    """Bring the replicas at the site in sync while the groups still run. Raises ``Refused`` after a timeout."""
+    clock = asyncio.get_running_loop().time
+    end = clock() + SYNC_TIMEOUT
+    while True:
+        try:
+            waits = "; ".join((await cluster.move_site(to, prepare=True)).waits)
+        except (Conflict, Unavailable, Unknown) as why:
+            waits = str(why)
+        if not waits:
+            return
+        if clock() >= end:
+            raise Refused(f"not yet, nothing was stopped: {waits}")
+        await asyncio.sleep(_LOOK)
+
+
+async def _look(cluster: Cluster, site: str) -> _Plan:
+    """Plan the move without changing anything. Raises ``Refused`` when something prevents it."""
     known = await cluster.status()
     named = next((node.site for node in known.nodes if node.name == site), site)
     there = [node for node in known.nodes if node.site == named and node.role != "Witness"]
@@ -83,23 +119,25 @@ async def _look(cluster: Cluster, site: str) -> tuple[api.StatusResponse, api.No
     clock, found = asyncio.get_running_loop().time, dict[str, str]()
     end = clock() + _PATIENCE
     while True:
-        for node in sorted(there, key=lambda node: node.state != "Ready"):
+        for node in sorted(there, key=lambda node: (node.state != "Ready", node.name != site)):
             try:
-                found[node.name] = "; ".join((await cluster.move_site(node.name, check=True)).waits)
+                answer = await cluster.move_site(node.name, plan=True)
             except Refused as why:
                 found[node.name] = str(why)
-            if not found[node.name]:
-                return known, node
+                continue
+            if not answer.waits:
+                return _Plan(known, node, dict(answer.destinations))
+            found[node.name] = "; ".join(answer.waits)
         if clock() >= end:
             raise Refused(f"not yet, nothing was stopped: {next(iter(found.values()))}")
         await asyncio.sleep(_LOOK)
 
 
-def _warning(known: api.StatusResponse, site: str) -> Iterator[str]:
-    there = {node.name for node in known.nodes if node.site == site}
-    for group in known.groups:
-        able = sorted(there & set(group.nodes))
-        if group.stopped:
+def _warning(plan: _Plan) -> Iterator[str]:
+    there = {node.name for node in plan.status.nodes if node.site == plan.leader.site}
+    for group in plan.status.groups:
+        able = [plan.destinations[group.name]] if group.name in plan.destinations else sorted(there & set(group.nodes))
+        if _stays_stopped(group):
             yield f"  {group.name} is stopped, and stays so"
         elif able:
             yield f"  {group.name} stops on {group.active or 'no node'} and starts on {' or '.join(able)}"
@@ -111,19 +149,31 @@ async def _stop_and_move(cluster: Cluster, to: str, names: Sequence[str], limit:
     """Whatever happens to who typed this: the groups run again after the time. Raises ``Refused`` when they had to."""
     asked, clock = list[str](), asyncio.get_running_loop().time
     end = clock() + limit
+    give_up = end + _SPARE
     try:
         for name in names:
             spec = pb.OperationSpec(type=pb.OperationSpec.Stop, group=name, reason="all moves to another site")
             spec.lasts.CopyFrom(duration(limit + _SPARE))
             asked.append(name)
             await cluster.create_operation(spec)
-        while waits := await _waits(cluster, to, clock() < end + _SPARE):
+        while waits := await _waits(cluster, to, clock() < give_up):
+            if await _have_stopped(cluster, names):  # no replica catches up any more, so waiting prolongs the outage
+                end = min(end, clock() + _PATIENCE)
             if clock() >= end and waits != _UNKNOWN:
                 raise Refused(f"nothing has moved, and the groups start again where they were: {waits}")
             await asyncio.sleep(_LOOK)
     except BaseException:
         await start_again(cluster, asked)
         raise
+
+
+async def _have_stopped(cluster: Cluster, names: Sequence[str]) -> bool:
+    try:
+        groups = (await cluster.status()).groups
+    except HasysError:
+        return False
+    stopping = [group for group in groups if group.name in names]
+    return all(group.phase == "Stopped" and all(seat.phase == "Stopped" for seat in group.seats) for group in stopping)
 
 
 async def _waits(cluster: Cluster, to: str, patient: bool) -> str:

@@ -225,6 +225,10 @@ class GroupRecord:
     """Groups that it needs and that do not run: its node begins nothing of it before them. What runs goes on."""
     stuck: bool = False
     """One of them waits for an operator, or for a retry: the group stays where it runs, for it could not elsewhere."""
+    destination: str = ""
+    """The node to which a planned move is about to go (:mod:`hasys.placement.destinations`); empty: none."""
+    destination_until: int = 0
+    """When the destination expires, in seconds since 1970."""
 
     def outdated(self, node: str, forgotten: Collection[str] = ()) -> str:
         """Why the data on this node may lack something that was confirmed; empty: they have everything."""

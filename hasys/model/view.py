@@ -200,6 +200,16 @@ class Copied:
     """The application writes to it."""
     followed: frozenset[str] = frozenset()
     """Then: nodes at another site whose copies follow, and can have everything in a moment."""
+    lagging: frozenset[str] = frozenset()
+    """Nodes of ``followed`` that are too far behind to catch up during an orderly stop."""
+
+
+@dataclass(frozen=True, slots=True)
+class Replica:
+    """A node's last report about its replica of a PostgreSQL database."""
+
+    state: str = ""
+    message: str = ""
 
 
 MOST_SPOKEN = 8
@@ -273,6 +283,13 @@ class Group:
     first_copy: str = ""
     """The node whose files count when there is no copy anywhere."""
     seen: GroupSeen = field(default_factory=GroupSeen)
+    replicas: Mapping[str, Mapping[str, Replica]] = field(default_factory=dict)
+    """PostgreSQL resource -> node -> the replica there."""
+
+    @property
+    def has_data(self) -> bool:
+        """Whether the group has replicated data of any kind."""
+        return self.has_directories or any(name not in self.forgotten for name in self.record.copies)
 
     def outdated(self, node: str) -> str:
         """Why the data on this node may lack something that was confirmed; empty: they have everything."""
@@ -382,6 +399,8 @@ class View:
     """Two nodes without a third voter: silence alone lets no leader move anything (docs/two-nodes.md)."""
     farms: bool = True
     """Every member knows groups of mode Farm."""
+    prepares_moves: bool = True
+    """Every member knows the destination of a planned move."""
     home: str = ""
     """The site to whose nodes groups go by themselves."""
     elsewhere: tuple[str, ...] = ()

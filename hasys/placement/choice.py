@@ -59,7 +59,18 @@ def unable(node: str, group: Group, view: View) -> str:
     """What the node itself says that it lacks to run the group; empty: nothing. Where no other is left it tries all the
     same: it may have got that since."""
     info = view.nodes.get(node)
-    return info.seen.unable.get(group.name, "") if info is not None and node != group.assignment.node else ""
+    if info is None or node == group.assignment.node:
+        return ""
+    return info.seen.unable.get(group.name, "") or _broken_replica(node, group)
+
+
+def _broken_replica(node: str, group: Group) -> str:
+    """Return the fault of a replica that the record still counts as complete, as an idle primary drops no standby."""
+    for name, replicas in sorted(group.replicas.items()):
+        record, replica = group.record.copies.get(name), replicas.get(node)
+        if record is not None and record.partner == node and replica is not None and replica.state == "Broken":
+            return f"{name}: {replica.message or replica.state}"
+    return ""
 
 
 def gated(node: str, group: Group) -> str:

@@ -13,7 +13,7 @@ from hasys.model.copyset import CopySet, formed, told, told_apart
 from hasys.model.errors import Refused
 from hasys.model.records import Phase
 from hasys.model.view import Group, View
-from hasys.placement.conditions import contact_since, first_look, in_contact
+from hasys.placement.conditions import condition_of, contact_since, first_look, in_contact
 from hasys.placement.draft import Draft
 
 GRACE = 10.0
@@ -42,7 +42,26 @@ def _of_this_boot(life: str, boot: str) -> bool:
 
 
 def why_not(node: str, group: Group, view: View) -> str:
-    """Why the copy on this node may lack something that was confirmed; empty: it has everything."""
+    """Return why an orderly move could not start from the replica on this node, or "" if it could."""
+    if not follows_writer(node, group, view):
+        return why_incomplete(node, group, view)
+    if node in group.copied[group.record.directories.writer].lagging:
+        return "its replica of the directories lags too far behind for a planned move"
+    return ""  # it gets the last batch when the group has stopped, before the group starts there
+
+
+def follows_writer(node: str, group: Group, view: View) -> bool:
+    """Tell whether the node has an asynchronous replica to which a live writer can still send the last batch."""
+    record, a = group.record.directories, group.assignment
+    writer, holder = group.copied.get(record.writer), view.nodes.get(record.writer)
+    if writer is None or holder is None or a.node != record.writer or node in record.members:
+        return False
+    alive = not condition_of(holder, view).lost and holder.seen.released.get(group.name, 0) < a.epoch
+    return alive and writer.writes and node in writer.followed
+
+
+def why_incomplete(node: str, group: Group, view: View) -> str:
+    """Return why the replica on this node may lack an acknowledged write, or "" if it has all of them."""
     record = group.record.directories
     if not group.has_directories:
         return ""
@@ -50,9 +69,6 @@ def why_not(node: str, group: Group, view: View) -> str:
         found = _first(group, view)
         return found if isinstance(found, str) else ""
     names = " and ".join(sorted(record.members))
-    writer = group.copied.get(record.writer)
-    if node not in record.members and writer is not None and writer.writes and node in writer.followed:
-        return ""  # it gets the last round when the group has stopped, before it starts there
     if node not in record.members:
         half = "; its own is a mixture of old and new files until it has caught up" if is_mixed(node, group) else ""
         return f"only the copy of its directories on {names} has everything{half}"

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from hasys.model.records import Assignment, Phase
 from hasys.placement import (
+    destinations,
     directories,
     farms,
     holders,
@@ -42,6 +43,7 @@ def look(draft: Draft, name: str) -> None:
         _watch_holder(draft, name)
         return
     moves.finish(draft, name)
+    destinations.look(draft, name)
     directories.look(draft, name)
     if waits := directories.asked(draft, name):
         _settle(draft, name, (Phase.STOPPED, waits))

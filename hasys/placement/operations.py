@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 
 from hasys.model.records import NodeState, Phase
 from hasys.model.view import Group, Operation, OperationType
-from hasys.placement import choice, directories, drains, fencing, needs, networks, planned, restarts
+from hasys.placement import choice, destinations, directories, drains, fencing, needs, networks, planned, restarts
 from hasys.placement.conditions import NOT_HEARD, earlier_grants_over, first_look
 from hasys.placement.draft import Draft
 from hasys.placement.durations import START_ALLOWANCE
@@ -133,7 +133,7 @@ def _switchover(draft: Draft, op: Operation) -> str:
     if op.node:
         if group.candidate(op.node) is None:
             return f"{op.node} is not one of the nodes of {op.group}: {', '.join(choice.ranked(group))}"
-        why = choice.why_not(op.node, group, draft.view)
+        why = choice.why_not(op.node, destinations.once_prepared(group, op.node, draft.view), draft.view)
         if why:
             return f"{op.node} cannot take {op.group}: {why}"
     target = op.node or choice.best(group, draft.view, without=[a.node])
@@ -147,6 +147,8 @@ def _switchover(draft: Draft, op: Operation) -> str:
             f"{op.group} cannot leave {a.node} in order: {group.disk_in_use}; end that first, "
             f"or hasys failover {op.group} --force --to {target}"
         )
+    if group.outdated(target):
+        return destinations.prepare(draft, op) or _LATER
     return _LATER if not gone and _serves_on(draft, [group]) else _move(draft, op, target, revoke=gone)
 
 
@@ -209,7 +211,7 @@ def _force(draft: Draft, op: Operation) -> str:
     node = draft.nodes[op.node]
     if draft.condition(op.node).lost or node.leaving or not node.runs_groups:
         return f"{op.node} cannot take {op.group}: {choice.why_not(op.node, group, draft.view)}"
-    behind = directories.why_not(op.node, group, draft.view)
+    behind = directories.why_incomplete(op.node, group, draft.view)
     outdated = "; ".join(filter(None, (group.outdated(op.node), behind)))
     if outdated and not op.accept_loss:
         return f"{op.node} cannot take {op.group}: {outdated}; to give up what {op.node} lacks: --accept-loss"
@@ -244,6 +246,8 @@ def _resolve(draft: Draft, op: Operation) -> str:
     target = choice.best(group, draft.view, without=[op.node])
     if not target:
         return f"no other node can take {op.group}: " + choice.obstacles(group, draft.view, without=[op.node])
+    if incomplete := directories.why_incomplete(target, group, draft.view):  # a revoked writer sends no last batch
+        return f"{target} cannot take {op.group}: {incomplete}"
     return _move(draft, op, target, revoke=True)
 
 

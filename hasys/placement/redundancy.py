@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from hasys.model.records import Phase
 from hasys.model.view import Group, Node, Role, View
-from hasys.placement import choice, relays
+from hasys.placement import choice, directories, relays
 from hasys.placement.draft import Draft
 
 STEADY = 5.0
@@ -58,6 +58,8 @@ def _hindered(node: str, group: Group, view: View) -> str:
         return ""
     if not info.seen.follows:
         return "its agent has not heard yet that it is back"
+    if directories.follows_writer(node, group, view):  # enough for a planned move, but not for a failover
+        return directories.why_incomplete(node, group, view)
     return choice.unable(node, group, view) or (info.seen.message if view.taking_over else "")
 
 

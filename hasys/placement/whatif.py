@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from hasys.model.networks import Fault, Trouble
 from hasys.model.records import OperationRecord, OperationState, Phase
 from hasys.model.view import Group, Node, Operation, OperationType, View
-from hasys.placement import choice
+from hasys.placement import choice, destinations
 from hasys.placement import needs as needed
 from hasys.placement.conditions import condition_of, first_look
 from hasys.placement.decide import look
@@ -44,6 +44,9 @@ def known_at(view: View) -> float:
 def asked(operation: Operation, view: View) -> tuple[OperationRecord, Mapping[str, Fate]]:
     """How far the operation would be after the leader's next look, and the groups that it would change; also its own,
     and what could not leave the node that it empties."""
+    if operation.type is OperationType.SWITCHOVER and operation.group in view.groups:
+        prepared = destinations.once_prepared(view.groups[operation.group], operation.node, view)
+        view = replace(view, groups={**view.groups, operation.group: prepared})
     long_ago = min(view.silent_since, view.now - 2 * view.timing.ttl)  # a new leader would only begin it later
     draft = look(replace(view, operations=(*view.operations, operation), silent_since=long_ago))
     steps = (step for change in draft.decision().changes for step in change.steps if isinstance(step, Write))

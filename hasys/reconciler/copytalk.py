@@ -126,6 +126,8 @@ def goes_to(here: str, cache: Cache, name: str) -> str:
     assigned = group.status.assignment.node
     if assigned:
         return assigned if assigned in far else ""
+    if destination := group.status.destination:
+        return destination if destination in far else ""
     return min((one for one in group.spec.nodes if one.name in far), key=lambda one: (-one.priority, one.name)).name
 
 

@@ -172,6 +172,7 @@ class Controllers:
             by_tokens=bool(policy),
             taking_over=policy in TAKING_OVER,
             farms=farms,
+            prepares_moves=self._machine.level >= level.DESTINATIONS,
             changing=self._seats.changing,
             home=self._machine.home,
         )

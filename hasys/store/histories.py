@@ -10,7 +10,7 @@ copied there, with the members of that site as voters. Terms, entries and epochs
 from __future__ import annotations
 
 import secrets
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from itertools import chain, count
 
@@ -22,6 +22,8 @@ from hasys.config.members import member_from
 from hasys.model import level
 from hasys.model.copyset import SITE
 from hasys.model.errors import Refused
+from hasys.model.view import Group
+from hasys.placement.choice import ranked
 from hasys.store.alone import Alone
 from hasys.store.machine import Machine
 from hasys.store.raft import disk
@@ -31,13 +33,17 @@ from hasys.store.raft.journal import JOURNAL, MARKS, SNAPSHOT, Journal, read_bac
 from hasys.store.raft.log import REGULAR, Log
 from hasys.store.raft.membership import Members, Membership, Start, pack_snapshot
 from hasys.store.records import group_record, to_object
+from hasys.store.recovery import is_in_sync, recovery_node
 from hasys.store.restore import JUMP, advance
+from hasys.store.values import group_of
 from hasys.v1 import histories_pb2 as pb
 from hasys.v1 import objects_pb2, store_pb2
 
 TODO = "history.todo"
 JOINS = "history.joins"
 """Whom a member knew when it made room: it may have come to the cluster after its node.yaml was written."""
+START_TIMEOUT = 600
+"""Seconds after a planned move in which a group that does not start automatically is started on its destination."""
 
 
 def order_takeover(folder: Folder, config: NodeConfig, without: Collection[str] = (), *, planned: bool = False) -> None:
@@ -51,9 +57,7 @@ def order_takeover(folder: Folder, config: NodeConfig, without: Collection[str] 
         raise Refused(level.refusal("a takeover by another site", level.HISTORIES))
     if planned and machine.heir != config.name:
         return
-    state = store_pb2.Snapshot.FromString(b"".join(machine.snapshot_parts()))
-    state.index = max(state.index, journal.last)
-    _move(state, config.me.site, without, planned=planned, behind=machine.behind)
+    state = next_state(machine, config.name, config.me.site, without, planned=planned, index=journal.last)
     steps = max(1, machine.behind)
     before = members.current
     found = tuple(member_from(o.node.metadata.name, o.node.spec) for o in state.objects if o.HasField("node"))
@@ -154,28 +158,63 @@ def _begin(folder: Folder, new: pb.History) -> None:
     job.run()
 
 
-def _move(state: store_pb2.Snapshot, home: str, without: Collection[str], *, planned: bool, behind: int) -> None:
-    """This site leads from now on, and the others copy the log. Its copies of the data count, whatever they lack; if it
-    led before, those that counted do. ``behind``: see :attr:`Machine.behind`."""
-    led = any(obj.cluster.status.home == home for obj in state.objects if obj.HasField("cluster"))
+def next_state(
+    machine: Machine, local: str, home: str, without: Collection[str] = (), *, planned: bool, index: int = 0
+) -> store_pb2.Snapshot:
+    """Return the first state of the next cluster generation, in which the site ``home`` of member ``local`` leads.
+
+    A planned move keeps the records of which replicas are complete, so no group can start on any other. So does a site
+    that takes its own handover back. After a disaster those records may be out of date, and the best replicas at the
+    site become authoritative; ``without`` names the groups whose replicas on ``local`` are unusable.
+    """
+    state = store_pb2.Snapshot.FromString(b"".join(machine.snapshot_parts()))
+    state.index = max(state.index, index)
+    keeps_records = planned or machine.home == home
+    here = {obj.node.metadata.name for obj in machine.list("Node") if obj.node.spec.site == home}
+    stored = {obj.group.metadata.name: obj.group for obj in machine.list("Group")}
+    groups = {name: group_of(group, machine.members_of(name)) for name, group in stored.items()}
+    _resume_groups(state, groups, here)
+    cause = "all goes on at this site" if planned else "another site has taken over"
+    for _ in range(max(1, machine.behind)):
+        advance(state, cause, old=False, same=keeps_records)
     for obj in state.objects:
-        if obj.HasField("group") and obj.group.status.starts_at:  # it was stopped for the move
-            obj.group.status.starts_at, obj.group.status.assignment.stopped = 0, False
-    for _ in range(max(1, behind)):
-        advance(state, "all goes on at this site" if planned else "another site has taken over", old=False, same=led)
-    nodes = [obj.node for obj in state.objects if obj.HasField("node")]
-    for node in nodes:
-        _place(node.spec, home)
-    here = {node.metadata.name for node in nodes if node.spec.site == home}
-    for obj in state.objects:
-        if obj.HasField("cluster"):
+        if obj.HasField("node"):
+            _place(obj.node.spec, home)
+        elif obj.HasField("cluster"):
             obj.cluster.status.home, obj.cluster.status.behind = home, 0
         elif obj.HasField("group"):
-            able = [node for node in obj.group.spec.nodes if node.name in here]
-            if able and not led and obj.group.metadata.name not in without:
-                _count_copies(obj, min(able, key=lambda node: (-node.priority, node.name)).name, planned=planned)
+            name = obj.group.metadata.name
+            node = recovery_node(groups[name], here, local, local_is_usable=name not in without)
+            if node and not keeps_records:
+                _make_authoritative(obj, node)
             if obj.group.status.directories.generation:  # a copy takes nothing from a lower one than it has seen
-                obj.group.status.directories.generation += behind * SITE
+                obj.group.status.directories.generation += machine.behind * SITE
+    return state
+
+
+def _resume_groups(state: store_pb2.Snapshot, groups: Mapping[str, Group], here: Collection[str]) -> None:
+    """Let the groups that were stopped for the move start again."""
+    for obj in state.objects:
+        if not obj.HasField("group"):
+            continue
+        status = obj.group.status
+        status.destination, status.destination_until = "", 0
+        if status.starts_at:
+            status.starts_at, status.assignment.stopped = 0, False
+            if node := _manual_start_node(groups[obj.group.metadata.name], here):
+                status.destination, status.destination_until = node, now().seconds + START_TIMEOUT
+
+
+def _manual_start_node(group: Group, here: Collection[str]) -> str:
+    """Return the node on which to start a group that placement would leave to an operator, or "" for any other group.
+
+    These are paused groups, and groups without a node at the new site that takes over automatically.
+    """
+    complete = [node for node in ranked(group) if node in here and is_in_sync(group, node)]
+    automatic = any(c.node in complete and c.takeover is not False for c in group.candidates)
+    if group.farm or group.owner or (automatic and not group.record.paused):
+        return ""
+    return complete[0] if complete else group.assignment.last
 
 
 def _place(node: objects_pb2.NodeSpec, home: str) -> None:
@@ -185,10 +224,9 @@ def _place(node: objects_pb2.NodeSpec, home: str) -> None:
     node.copies = not here and (node.copies or node.role != objects_pb2.NodeSpec.Observer)
 
 
-def _count_copies(obj: objects_pb2.Object, node: str, *, planned: bool) -> None:
+def _make_authoritative(obj: objects_pb2.Object, node: str) -> None:
+    """Let the group start from the replicas on this node, whatever they lack."""
     record = group_record(obj.group.status)
     copies = {name: known.giving_up(node) for name, known in record.copies.items()}
-    directories = record.directories
-    if directories.generation and not (planned and node in directories.members):
-        directories = directories.forcing(node, ahead=SITE)
+    directories = record.directories.forcing(node, ahead=SITE) if record.directories.generation else record.directories
     to_object(replace(record, copies=copies, directories=directories), obj, now())

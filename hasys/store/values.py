@@ -23,6 +23,9 @@ RUN_TIMEOUT = 60.0
 """Seconds that ``hasys run`` gives a command when nothing else is said."""
 COMMAND = 200
 """Most characters of a command in the history."""
+MAX_LAG = 90
+"""Seconds that a remote replica of directories may lag for a planned move: one batch interval, plus the minute that an
+orderly stop waits for the last batch."""
 
 
 def node_seen(facts: NodeFacts) -> model.NodeSeen:
@@ -88,8 +91,13 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         closed=gates.closed(group, members),
         record=group_record(group.status),
         forgotten=frozenset(name for name in group.status.copies if _forgotten(group, name, members)),
+        replicas={ref.name: _replicas(obj.postgresql) for ref, obj in members.items() if ref.kind == "PostgreSQL"},
         **_directories(members, {node.name for node in spec.nodes}),
     )
+
+
+def _replicas(database: pb.PostgreSQL) -> dict[str, model.Replica]:
+    return {node: model.Replica(status.state, status.message) for node, status in database.status.copies.items()}
 
 
 def _candidate(node: pb.GroupNode) -> model.Candidate:
@@ -113,7 +121,9 @@ def _copied(told: pb.CopyStatus) -> model.Copied:
     notes = notes_of(told.directory.notes) if told.directory.HasField("notes") else None
     others = told.directory.others.items() if told.state == "Writing" else ()
     followed = frozenset(node for node, one in others if one.far and one.HasField("until") and not one.why)
-    return model.Copied(told.directory.life, notes, told.directory.files, told.state == "Writing", followed)
+    lag = {node: told.since.seconds - one.until.seconds for node, one in others if not one.current}  # one clock
+    lagging = frozenset(node for node in followed if lag.get(node, 0) > MAX_LAG)
+    return model.Copied(told.directory.life, notes, told.directory.files, told.state == "Writing", followed, lagging)
 
 
 def _forgotten(group: pb.Group, name: str, members: Mapping[Ref, pb.Object]) -> bool:

@@ -221,12 +221,18 @@ class Maintenance:
             raise Refused(f"{member.name} cannot lead its site: name a node there that copies the log")
         if view is None:
             raise Unavailable("this server does not lead any more: ask again")
-        waits = list(handover.waits_for(member.site, view, groups_run=request.check))
+        assume_prepared = request.check and request.plan
+        waits = list(handover.waits_for(member.site, view, groups_run=request.check, prepared=assume_prepared))
         if member.name not in (self._config.name, *engine.connected):
             waits.insert(0, f"the store of {member.name} is not reached")
         if engine.rival:  # a site that has handed over serves nothing, and would make room for it
             waits.insert(0, f"{engine.rival} has taken over and serves too: hasys site yield")
-        if not waits and not request.check:
+        if request.check:
+            answer = api_pb2.MoveSiteResponse(waits=waits, destinations=handover.destinations_at(member.site, view))
+            if request.prepare and (mutations := handover.preparation(self._machine, member.site, view)):
+                await self._writer.write(call, mutations)
+            return answer
+        if not waits:
             last = handover.last_entry(self._machine, member.name, call.caller.actor, engine.behind)
             await self._writer.write(call, last)
         return api_pb2.MoveSiteResponse(waits=waits)
