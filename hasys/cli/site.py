@@ -6,12 +6,12 @@ import asyncio
 import os
 import signal
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 import click
 
@@ -30,16 +30,16 @@ from hasys.processes import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-if TYPE_CHECKING:
-    from hasys.directories.holding import AtSite
-    from hasys.store.machine import Machine
-
 _Answer = TypeVar("_Answer")
 _LOOK = 0.2
 _BEGINS = 10.0
 """Seconds that a store needs at most to begin anew."""
 _ASK = 3.0
 """Seconds that another member gets to say whether there is a leader."""
+_KEEP_THEM_OFF = (
+    "The other sites form a majority without this one. Keep them off until they can reach this site, "
+    "or they will serve too."
+)
 _YES = click.option("--yes", is_flag=True, help="Do not ask.")
 
 
@@ -61,14 +61,16 @@ def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) 
     It begins with all that was copied here; what the others changed after that is lost. Refused while anybody who
     answers hears a leader, and until the others were silent for 10 minutes.
     """
+    from hasys.cli.siteloss import forecasts
     from hasys.store.histories import order_takeover, replayed
     from hasys.store.raft.disk import Folder
-    from hasys.store.raft.rivals import REMEMBERED
+    from hasys.store.raft.rivals import REMEMBERED, voting_sites
 
     config = _here(path)
     known = asyncio.run(_look_around(config))
     with _on_disk(config):
-        copied, *_ = replayed(Folder(config.data_dir), config)  # a store that began anew applies nothing by itself
+        # A store that began anew applies nothing by itself.
+        copied, _, members = replayed(Folder(config.data_dir), config)
     heir = copied.heir
     if heir and not others_are_off:
         raise Refused(
@@ -82,18 +84,19 @@ def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) 
             f"the others were heard {show(round(silent))} ago: after {show(REMEMBERED)} of silence this site may take"
             " over; if you know that they are off: --others-are-off"
         )
-    here = _groups_at(config.me.site, copied)
-    copies = _copies(here, config)
+    groups = forecasts(copied, config)
     for line in _warning(known, heir, config, silent):
         tell(line, err=True)
-    for name in here:
-        line = f"  {name} {_loss(copies.get(name))}"
+    if config.me.site in voting_sites(members.current.members):
+        tell(_KEEP_THEM_OFF, err=True)
+    for group in groups:
+        line = f"  {group.group} {group.text}"
         tell(line, err=True)
     if not yes:
         click.confirm(f"Let {config.me.site or 'this site'} take over", abort=True, err=True)
         asyncio.run(_look_around(config))  # somebody else may have said it meanwhile
     with _on_disk(config):
-        order_takeover(Folder(config.data_dir), config, {name for name, copy in copies.items() if copy.mixed})
+        order_takeover(Folder(config.data_dir), config, {group.group for group in groups if not group.local_is_usable})
     holder = RoleLock(config.run_dir, "store").holder()
     if holder is not None:
         os.kill(holder.pid, signal.SIGTERM)  # what started it starts it again, and that one does it
@@ -282,31 +285,6 @@ def _on_disk(config: NodeConfig) -> Iterator[None]:
         yield
     except OSError as e:
         raise Refused(f"{e.filename or config.data_dir}: {e.strerror}") from None
-
-
-def _groups_at(site: str, copied: Machine) -> Sequence[str]:
-    """Those that may run there."""
-    there = {obj.node.metadata.name for obj in copied.list("Node") if obj.node.spec.site == site}
-    groups = (obj.group for obj in copied.list("Group") if not obj.group.metadata.owner)
-    return sorted(one.metadata.name for one in groups if there & {node.name for node in one.spec.nodes})
-
-
-def _copies(groups: Sequence[str], config: NodeConfig) -> Mapping[str, AtSite]:
-    """Of replicated directories here that are not in step: the node's own word, for nobody else may be there."""
-    from hasys.directories.holding import at_site
-
-    found = {name: at_site(config.data_dir, name) for name in groups}
-    return {name: copy for name, copy in found.items() if copy is not None}
-
-
-def _loss(copy: AtSite | None) -> str:
-    """What one group loses, and whether it starts."""
-    if copy is None:
-        return "starts here"
-    if copy.mixed:
-        return "does not start: its copy here never had a whole state, or was just being brought up to date"
-    moment = datetime.fromtimestamp(copy.until, UTC)
-    return f"starts here; lost is everything after {moment:%Y-%m-%d %H:%M:%S} UTC ({copy.clock}'s clock)"
 
 
 def _warning(known: api.StatusResponse, heir: str, config: NodeConfig, silent: float) -> Iterator[str]:

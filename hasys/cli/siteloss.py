@@ -1,0 +1,107 @@
+"""What ``hasys site recover`` announces for each group: the node on which it starts, and the data that is lost."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from subprocess import SubprocessError
+
+from hasys.api.schema.kinds import Ref
+from hasys.config import NodeConfig
+from hasys.directories.holding import at_site
+from hasys.model.errors import HasysError
+from hasys.model.view import Group
+from hasys.postgresql.cluster import find
+from hasys.postgresql.recovery_point import is_usable, recovery_point
+from hasys.store.machine import Machine
+from hasys.store.recovery import has_no_directory_replica, is_in_sync, recovery_node
+from hasys.store.values import group_of
+
+
+@dataclass(frozen=True, slots=True)
+class LocalReplica:
+    """The state of one replica on this node, read from the replica itself."""
+
+    until: int = 0
+    """It has every write up to this time, in seconds since 1970; 0: the time is unknown."""
+    clock: str = ""
+    """The node whose clock gave that time."""
+    fault: str = ""
+    """Why the group cannot start from it; empty: it can."""
+
+
+@dataclass(frozen=True, slots=True)
+class Forecast:
+    """The outcome of the takeover for one group."""
+
+    group: str
+    text: str
+    local_is_usable: bool
+
+
+def forecasts(state: Machine, config: NodeConfig) -> list[Forecast]:
+    """Return the outcome for each group that has a node at this member's site."""
+    site_nodes = {obj.node.metadata.name for obj in state.list("Node") if obj.node.spec.site == config.me.site}
+    found = []
+    for obj in state.list("Group"):
+        name = obj.group.metadata.name
+        group = group_of(obj.group, state.members_of(name))
+        if group.owner or not any(candidate.node in site_nodes for candidate in group.candidates):
+            continue
+        replicas = _local_replicas(group, state, config) if group.candidate(config.name) is not None else []
+        usable = not any(replica.fault for replica in replicas)
+        if state.home == config.me.site:  # it had handed over: the replicas that were complete still are
+            found.append(Forecast(name, "starts here", usable))
+            continue
+        node = recovery_node(group, site_nodes, config.name, local_is_usable=usable)
+        found.append(Forecast(name, describe(group, node, config.name, replicas), usable))
+    return sorted(found, key=lambda forecast: forecast.group)
+
+
+def describe(group: Group, node: str, local: str, replicas: list[LocalReplica]) -> str:
+    """Describe the start of the group from the replicas on ``node``; ``replicas`` are those on ``local``."""
+    if not group.has_data:
+        return "starts here"
+    if not node:
+        fault = next((replica.fault for replica in replicas if replica.fault), "")
+        return f"does not start: {fault or 'no node at this site has a usable replica'}"
+    starts = "starts here" if node == local else f"starts on {node}"
+    if node == local and replicas and all(replica.until for replica in replicas):
+        oldest = min(replicas, key=lambda replica: replica.until)
+        moment = datetime.fromtimestamp(oldest.until, UTC)
+        return f"{starts}; lost is everything after {moment:%Y-%m-%d %H:%M:%S} UTC ({oldest.clock}'s clock)"
+    if is_in_sync(group, node):
+        return f"{starts}; its replicas were in sync at the last contact"
+    return f"{starts}; its replicas were not in sync, and an unknown amount of data is lost"
+
+
+def _local_replicas(group: Group, state: Machine, config: NodeConfig) -> list[LocalReplica]:
+    """Inspect the replicas on this node, except those that are complete by the record and have no time of their own."""
+    found = []
+    for name, record in group.record.copies.items():
+        database = state.get(Ref("PostgreSQL", group.name, name))
+        if database is not None and record.system and record.primary != config.name:
+            found.append(_database(name, database.postgresql.spec.cluster, record.system, record.primary))
+        elif name not in group.forgotten and not record.may_serve(config.name):
+            found.append(LocalReplica())
+    if not group.has_directories:
+        return found
+    members = group.record.directories.members
+    if (directories := at_site(config.data_dir, group.name)) is not None and not directories.mixed:
+        found.append(LocalReplica(directories.until, directories.clock))
+    elif directories is not None or has_no_directory_replica(group, config.name):
+        found.append(LocalReplica(fault="its copy here never had a whole state, or was just being brought up to date"))
+    elif members and config.name not in members:
+        found.append(LocalReplica())
+    return found
+
+
+def _database(name: str, cluster_name: str, system: str, primary: str) -> LocalReplica:
+    try:
+        cluster = find(cluster_name)
+        if not is_usable(cluster, system):
+            return LocalReplica(fault=f"this node has no consistent replica of {name}")
+        return LocalReplica(asyncio.run(recovery_point(cluster)), primary)
+    except (HasysError, OSError, SubprocessError):
+        return LocalReplica()  # a failed inspection must not prevent the recovery; the loss is announced as unknown
