@@ -24,6 +24,7 @@ from hasys.api.server.calls import Call, Method, Writer, methods
 from hasys.api.server.checks import Checks
 from hasys.api.server.forwarding import Forwarder, no_leader
 from hasys.api.server.gate import Gate
+from hasys.api.server.localgroups import LocalGroups
 from hasys.api.server.nodes import NodeCalls, Nodes
 from hasys.api.server.operations import OperationsService
 from hasys.api.server.reads import accepts_stale, answer_confirmed, is_told_by_the_way, stale_request
@@ -77,7 +78,7 @@ class ApiServer:
         self._forwarder = Forwarder(config, engine)
         writer = Writer(engine, config.name)
         streams = Streams()
-        self._status = StatusService(machine, status_source, streams)
+        self._status = StatusService(machine, status_source, streams, LocalGroups(config).add_to)
         figures = figures or Figures(lambda: 0.0)
         self._neighbourhoods = Neighbourhoods(machine)
         resources = Resources(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass
 
 from hasys.api.server.calls import Call
@@ -42,7 +42,15 @@ class Look:
 class StatusService:
     """Serves on the leader alone."""
 
-    def __init__(self, machine: Machine, source: StatusSource, streams: Streams) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        source: StatusSource,
+        streams: Streams,
+        add_local_groups: Callable[[api_pb2.StatusResponse], Awaitable[None]] | None = None,
+    ) -> None:
+        """``add_local_groups`` completes a status without a majority with the groups that run on this node."""
+        self._add_local_groups = add_local_groups
         self._machine = machine
         self._source = source
         self._streams = streams
@@ -131,6 +139,8 @@ class StatusService:
             if time.monotonic() - begun >= SLICE:
                 await asyncio.sleep(0)
                 begun = time.monotonic()
+        if not answer.cluster.quorum and self._add_local_groups is not None:
+            await self._add_local_groups(answer)
         return answer
 
     def poke(self) -> None:

@@ -1,0 +1,69 @@
+"""Adds the groups that run on this node to a status that was built without a majority.
+
+Without a leader, the stored state cannot show whether a group still serves. It does under a two-node policy and after
+``hasys failover --force``, and only the guard of the node knows that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Mapping
+from typing import Any
+
+from hasys.config import NodeConfig
+from hasys.model.errors import HasysError
+from hasys.model.farms import farm_of
+from hasys.v1 import api_pb2 as api
+
+log = logging.getLogger("hasys.store")
+
+CACHE_SECONDS = 0.2
+"""The guard is queried at most this often, however many clients request the status."""
+GUARD_TIMEOUT = 0.5
+
+
+class LocalGroups:
+    """Queries the guard of this node on behalf of the status service."""
+
+    def __init__(self, config: NodeConfig) -> None:
+        self._config = config
+        self._lock = asyncio.Lock()
+        self._queried = -math.inf
+        self._held: Mapping[str, bool] | None = None
+
+    async def add_to(self, status: api.StatusResponse) -> None:
+        """Fill in ``held_by`` and ``forced``. ``cluster.member`` stays empty if the guard does not answer."""
+        held = await self._held_groups()
+        if held is None:
+            return
+        status.cluster.member = self._config.name
+        for group in status.groups:
+            if group.name in held:
+                group.held_by, group.forced = self._config.name, held[group.name]
+
+    async def _held_groups(self) -> Mapping[str, bool] | None:
+        if not self._config.me.runs_groups:
+            return {}
+        from hasys.guard.client import connect  # a witness has no guard, and saves the memory of these modules
+
+        async with self._lock:
+            clock = asyncio.get_running_loop().time
+            if clock() - self._queried >= CACHE_SECONDS:
+                try:
+                    async with connect(self._config.guard_socket, timeout=GUARD_TIMEOUT) as guard:
+                        self._held = held_groups(await guard.status())
+                except HasysError as error:
+                    log.debug("cannot query the guard for the status: %s", error)
+                    self._held = None
+                self._queried = clock()
+            return self._held
+
+
+def held_groups(guard_status: Mapping[str, Any]) -> dict[str, bool]:
+    """Return the groups that the guard permits, each with whether an operator forced it. A farm counts as held if its
+    instance on this node is."""
+    forced = {farm_of(one["group"]) for one in guard_status["oaths"] if not one.get("byPolicy")}
+    permitted = {farm_of(one["group"]) for one in guard_status["groups"] if one["permitted"]}
+    return {name: name in forced for name in permitted}
