@@ -15,8 +15,11 @@ from hasys.api.client import Client, join_manager, keep_servers, load_context
 from hasys.api.schema.access import Rights
 from hasys.api.schema.errors import Invalid
 from hasys.manager.accounts import Person
+from hasys.manager.outages.probe import merge_answers, probe_servers
+from hasys.manager.outages.tracker import DOUBT, Contact, OutageTracker
 from hasys.manager.picture import Picture
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 
 log = logging.getLogger("hasys.manager")
@@ -31,10 +34,12 @@ NEWER = ("ReplicatedDirectory", "ConfigFile", "Share", "LoadBalancer", "DnsName"
 """Kinds that clusters of the version before do not have."""
 MEMBERS = 600.0
 """Seconds between two looks who the members are."""
-AGAIN, OFTEN = 1.0, 30.0
+AGAIN, OFTEN = 1.0, 5.0
 """Seconds until a cluster that is not reached is tried again: at first, and at last."""
 LOOK = 3.0
 """Seconds between two looks for clusters that were joined meanwhile."""
+TICK = 0.25
+"""Seconds between two updates of the outage tracker."""
 _ID = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 
 
@@ -55,6 +60,9 @@ class Cluster:
         """What the clock of its leader has more than the one that never jumps."""
         self.trouble = ""
         """Why none answers now."""
+        self.outages = OutageTracker(time.monotonic(), clock() - time.monotonic())
+        self._streamed = time.monotonic()
+        """When the status stream last showed a majority."""
         self._on_events = on_events
         self._clock = clock
         self._changed = changed
@@ -92,6 +100,16 @@ class Cluster:
             tasks.create_task(self._again(self._follow_status))
             tasks.create_task(self._again(self._follow_objects))
             tasks.create_task(self._keep_servers())
+            tasks.create_task(probe_servers(self.client, self._needs_probe, self._see))
+            tasks.create_task(self._track_outages())
+
+    def _needs_probe(self) -> bool:
+        return time.monotonic() - self._streamed > DOUBT
+
+    async def _track_outages(self) -> None:
+        while True:
+            self.outages.tick(time.monotonic())
+            await asyncio.sleep(TICK)
 
     async def _keep_servers(self) -> None:
         """Where the cluster is reached, as its members change."""
@@ -102,11 +120,22 @@ class Cluster:
 
     async def _follow_status(self) -> None:
         async for status in self.client.watch_status(changes_only=True, figures=True):
-            self.heard, self.trouble = time.monotonic(), ""
-            if status.cluster.HasField("time"):
-                self._leader = status.cluster.time.ToNanoseconds() / 1e9 - self.heard
+            if status.cluster.quorum:
+                self._streamed = time.monotonic()
+            self._see(status)
+
+    def _see(self, status: api.StatusResponse) -> None:
+        """Take a complete status from the stream or from a probe."""
+        self.heard, self.trouble = time.monotonic(), ""
+        # A member without a majority may have another clock than the leader, whose time the events carry.
+        if status.cluster.HasField("time") and (status.cluster.quorum or self._leader is None):
+            self.outages.offset = self._leader = status.cluster.time.ToNanoseconds() / 1e9 - self.heard
+        self.outages.see(status, self.heard)
+        if status.cluster.quorum:
             self.picture.see(status)
-            self._changed()
+        elif self.outages.contact is not Contact.MAJORITY:  # otherwise this member alone is cut off
+            self.picture.see(merge_answers(self.outages.answers()))
+        self._changed()
 
     async def _follow_objects(self) -> None:
         """An older cluster names the first kind that it does not know: it is asked without."""
@@ -159,6 +188,8 @@ class Clusters:
         self._meeting = asyncio.Lock()
         """While a folder comes: it is met once."""
         self._listeners: set[asyncio.Event] = set()
+        self.on_follow: Callable[[Cluster], None] = lambda cluster: None
+        """Called for each cluster before its first status arrives."""
         self.on_events: list[Listener] = []
         """Each is given every new event once per start, those that happened meanwhile too. When one raises an error of
         hasys, the cluster is read anew and all are given what there is again."""
@@ -197,6 +228,7 @@ class Clusters:
     def follow(self, folder: Path) -> Cluster:
         """Raises ``ConfigRefused``."""
         cluster = Cluster(folder, self._clock, self.changed, self.on_events)
+        self.on_follow(cluster)
         self._known[cluster.id] = cluster
         self._tasks[cluster.id] = asyncio.get_running_loop().create_task(cluster.follow(), name=f"cluster {cluster.id}")
         self.changed()

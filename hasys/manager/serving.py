@@ -26,6 +26,7 @@ from hasys.manager.database import Database
 from hasys.manager.demo import GUEST, Demo, admit_guest
 from hasys.manager.home import Home
 from hasys.manager.live import sees
+from hasys.manager.outages.log import OutageLog
 from hasys.manager.past.events import Events
 from hasys.manager.past.figures import Figures as KeptFigures
 from hasys.manager.past.keeping import Keeping
@@ -85,7 +86,9 @@ class Manager:
         self.sessions = Sessions(database, time.time, time.monotonic)
         self.clusters = Clusters(settings.home.clusters, time.time)
         events, keeping = Events(database), Keeping(database)
-        self._recorder = Recorder(events, keeping, self.clusters, time.time)
+        self._outages = OutageLog(database, self.clusters)
+        self.clusters.on_follow = self._outages.restore
+        self._recorder = Recorder(events, keeping, self.clusters, time.time, self._outages)
         self._figures = KeptFigures(database, self.clusters, time.time)
         self._book = Book(database, vault)
         self._teller = Teller(self._book, self.clusters)
@@ -103,11 +106,14 @@ class Manager:
             methods(Manifests(), Needs.PERSON),
             methods(Modules(), Needs.PERSON),
             methods(
-                Past(events, keeping, clusters, accounts, sees, self._acknowledged.of), Needs.PERSON,
-                keep=Needs.ADMINISTRATOR,
+                Past(
+                    events, keeping, clusters, accounts, sees, self._acknowledged.of, self._outages,
+                    self._recorder.is_behind,
+                ),
+                Needs.PERSON, keep=Needs.ADMINISTRATOR,
             ),
             methods(Acknowledgements(self._acknowledged, events, clusters, accounts), Needs.PERSON),
-            methods(Figures(self._figures, events, clusters, time.time, sees), Needs.PERSON),
+            methods(Figures(self._figures, events, clusters, time.time, sees, self._outages), Needs.PERSON),
             methods(
                 Notifications(self._teller, clusters, accounts, sees, operates), Needs.ADMINISTRATOR,
                 silences=Needs.PERSON, silence=Needs.PERSON, end_silence=Needs.PERSON,
@@ -126,10 +132,11 @@ class Manager:
         """Clusters are followed, events written and told; ``others`` run beside that."""
         await self.sessions.load()
         await self._book.load()
+        await self._outages.load()
         await self._acknowledged.load()
         parts = {
             "clusters": self.clusters.run, "events": self._recorder.run, "notifications": self._teller.run,
-            "acknowledgements": self._acknowledged.run, "figures": self._figures.run,
+            "acknowledgements": self._acknowledged.run, "figures": self._figures.run, "outages": self._outages.run,
         }  # fmt: skip
         if self._demo is not None:
             await admit_guest(self.accounts)
@@ -144,6 +151,7 @@ class Manager:
             await asyncio.gather(*tasks, return_exceptions=True)
             await self._teller.close()
             with suppress(Unavailable):
+                await self._outages.save()
                 await self._figures.save()
             await self.clusters.close()
 

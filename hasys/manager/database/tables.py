@@ -85,6 +85,26 @@ HEARD = sa.Table(
     sa.Column("until", sa.BigInteger, nullable=False),  # every event up to then is here
 )
 
+OUTAGE_PERIODS = sa.Table(
+    "outage_periods",  # the state of a group while its cluster recorded no events (hasys/manager/outages/tracker.py)
+    METADATA,
+    sa.Column("cluster", sa.Text, primary_key=True),
+    sa.Column("group", sa.Text, primary_key=True),
+    sa.Column("begin", sa.BigInteger, primary_key=True, autoincrement=False),  # microseconds since 1970
+    sa.Column("end", sa.BigInteger, nullable=False),
+    sa.Column("state", sa.Text, nullable=False),  # up, down or unknown
+    sa.Column("cause", sa.Text, nullable=False),
+    sa.Column("epoch", sa.BigInteger, nullable=False),
+    sa.Column("provisional", sa.Boolean, nullable=False),
+)
+
+OUTAGE_CHECKPOINTS = sa.Table(
+    "outage_checkpoints",
+    METADATA,
+    sa.Column("cluster", sa.Text, primary_key=True),
+    sa.Column("state", sa.Text, nullable=False),  # JSON of OutageTracker.checkpoint
+)
+
 FIGURES = sa.Table(
     "figures",
     METADATA,
@@ -152,7 +172,6 @@ FOLLOWED = sa.Table(
     sa.Column("cluster", sa.Text, primary_key=True),
     sa.Column("event", sa.BigInteger, nullable=False),
     sa.Column("time", sa.Double, nullable=False),  # of the latest of them, by the cluster's clock
-    sa.Column("silent", sa.Boolean, nullable=False),  # it was told that the cluster is not heard
 )
 
 GATHERINGS = sa.Table(

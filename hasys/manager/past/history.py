@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hasys.api.schema.timeline import AFTER, BEFORE, BEGINS, Timeline, parts, timeline
+from hasys.manager.outages.log import OutageLog
+from hasys.manager.outages.tracker import Period
 from hasys.manager.past.events import Events, Kept, Span
 from hasys.manager.past.interruptions import LEAVES, RETURNS, TURNS, Record, Stretch, absences, record
 from hasys.manager.past.moves import begins_a_move
+from hasys.manager.past.observations import REACH
 from hasys.manager.past.words import Wanted, Word, group_of, mark
 from hasys.model.farms import is_seat
 from hasys.v1 import objects_pb2 as pb
@@ -32,8 +35,12 @@ class Moved:
 class History:
     """Reads what is kept."""
 
-    def __init__(self, events: Events) -> None:
+    def __init__(self, events: Events, outages: OutageLog | None = None) -> None:
         self._events = events
+        self._outages = outages
+
+    async def _observed(self, cluster: str, span: Span) -> dict[str, list[Period]]:
+        return {} if self._outages is None else await self._outages.periods(cluster, span)
 
     async def moves(self, wanted: Wanted, span: Span, limit: int) -> list[Moved]:
         """Those that began then, the newest first."""
@@ -62,22 +69,26 @@ class History:
         self, cluster: str, span: Span, serving: dict[str, bool], wanted: Callable[[str], bool]
     ) -> dict[str, Record]:
         """Of each ``wanted`` group of a cluster, those too that are gone. ``serving``: whether they do now."""
+        observed = await self._observed(cluster, span)
         found: dict[str, list[pb.Event]] = {group: [] for group in serving}
-        for one in await self._events.story(cluster, span):
+        for one in await self._events.story(cluster, _extended(span, observed)):
             found.setdefault(group_of(one.event), []).append(one.event)
         gaps = await self._events.gaps(cluster, Span(0, span.end))
         made = {}
         for group in sorted(group for group in found if group and wanted(group) and not is_seat(group)):
             events = [*await self._turn_before(cluster, group, span.begin), *found[group]]
-            made[group] = await asyncio.to_thread(record, events, span, gaps, serving.get(group))
+            made[group] = await asyncio.to_thread(
+                record, events, span, gaps, serving.get(group), observed.get(group, ())
+            )
         return made
 
     async def interruptions(self, cluster: str, group: str, span: Span, serves: bool | None) -> Sequence[Stretch]:
         """When one group served nobody. ``serves``: whether it does now; None: nobody knows."""
-        story = await self._events.story(cluster, span, group)
+        observed = await self._observed(cluster, span)
+        story = await self._events.story(cluster, _extended(span, observed), group)
         events = [*await self._turn_before(cluster, group, span.begin), *(one.event for one in story)]
         gaps = await self._events.gaps(cluster, Span(0, span.end))
-        return (await asyncio.to_thread(record, events, span, gaps, serves)).interruptions
+        return (await asyncio.to_thread(record, events, span, gaps, serves, observed.get(group, ()))).interruptions
 
     async def absences(self, cluster: str, node: str, span: Span) -> list[Stretch]:
         """When a node was not there."""
@@ -85,6 +96,12 @@ class History:
         before = await self._events.find(turns, Span(0, span.begin), 1)
         found = await self._events.find(turns, span, _MOST, oldest=True)
         return absences([one.event for one in (*before, *found)], span)
+
+
+def _extended(span: Span, observed: Mapping[str, Sequence[Period]]) -> Span:
+    """Extend a span to the events that explain its outages. An outage can last into the next month."""
+    ends = [period.end + REACH for periods in observed.values() for period in periods]
+    return Span(span.begin, max([span.end, *ends]))
 
 
 def _until_the_next(begin: pb.Event, events: list[pb.Event]) -> list[pb.Event]:

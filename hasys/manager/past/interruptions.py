@@ -1,4 +1,5 @@
-"""When a group served nobody, and why: from its events. Pure; times are microseconds since 1970."""
+"""When a group served nobody, and why: from its events and the manager's observations. Pure.
+Times are microseconds since 1970."""
 
 from __future__ import annotations
 
@@ -6,8 +7,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from hasys.api.schema.timeline import BEFORE, WELL, Timeline
+from hasys.manager.outages.tracker import Period, State
 from hasys.manager.past.events import Span
 from hasys.manager.past.moves import begins_a_move, in_trouble, lines_of, outage
+from hasys.manager.past.observations import reconcile
 from hasys.v1 import objects_pb2 as pb
 
 FAILED = ("GroupFailed", "GroupBlocked")
@@ -41,6 +44,8 @@ class Record:
 
     known: int
     interruptions: tuple[Stretch, ...]
+    unobserved: int = 0
+    """Time in which the state of the group is not known."""
 
     @property
     def down(self) -> int:
@@ -52,10 +57,15 @@ class Record:
 
 
 def record(
-    events: Sequence[pb.Event], span: Span, gaps: Iterable[tuple[int, int]] = (), serves_now: bool | None = None
+    events: Sequence[pb.Event],
+    span: Span,
+    gaps: Iterable[tuple[int, int]] = (),
+    serves_now: bool | None = None,
+    observed: Sequence[Period] = (),
 ) -> Record:
     """``events``: of the group, in the order of their times, from the last turn before the span on. ``gaps``: times of
-    which nothing is known. ``serves_now`` is what is known of a group without events."""
+    which nothing is known. ``serves_now`` is what is known of a group without events. ``observed`` covers the times
+    in which the cluster could record no events."""
     begin = min([span.begin, *(_at(event) for event in events[:1])])
     found: list[Stretch] = []
     lines = {line.epoch: line for line in lines_of(events)}
@@ -66,14 +76,58 @@ def record(
         if not any(map(_turns, own)) and piece is pieces[-1] and serves_now is not None:
             before = serves_now
         found += _stretches(own, piece, before, lines)
+    found = _with_gaps(found, Span(begin, span.end))
+    for period in reconcile(observed, events):
+        found = _overlay(found, period)
     clipped = [
         replace(one, begin=max(one.begin, span.begin), end=min(one.end, span.end))
         for one in found
-        if one.end > span.begin and one.serves is not None
+        if one.end > span.begin
     ]
     return Record(
-        sum(one.lasted for one in clipped), tuple(one for one in clipped if not one.serves and one.lasted > 0)
+        sum(one.lasted for one in clipped if one.serves is not None),
+        tuple(one for one in clipped if one.serves is False and one.lasted > 0),
+        sum(one.lasted for one in clipped if one.serves is None and one.cause),
     )
+
+
+def _with_gaps(stretches: Sequence[Stretch], span: Span) -> list[Stretch]:
+    """Fill the times for which events are missing, so that the result covers the whole span."""
+    found, at = [], span.begin
+    for stretch in (*stretches, Stretch(span.end, span.end, None)):
+        if stretch.begin > at:
+            found.append(Stretch(at, stretch.begin, None, "events are missing"))
+        found.append(stretch)
+        at = stretch.end
+    return found
+
+
+def _overlay(stretches: Sequence[Stretch], period: Period) -> list[Stretch]:
+    """Lay an observation over what the events show. Downtime that the events explain keeps its cause."""
+    serves = {State.UP: True, State.DOWN: False, State.UNKNOWN: None}[period.state]
+    found: list[Stretch] = []
+    for stretch in stretches:
+        begin, end = max(stretch.begin, period.begin), min(stretch.end, period.end)
+        parts = [stretch]
+        if begin < end and (serves or stretch.serves is not False):
+            parts = [
+                replace(stretch, end=begin),
+                Stretch(begin, end, serves, period.cause),
+                replace(stretch, begin=end),
+            ]
+        for part in parts:
+            if part.lasted <= 0:
+                continue
+            touches = period.begin <= part.begin <= period.end
+            if touches and found and _is_unplanned_downtime(found[-1]) and _is_unplanned_downtime(part):
+                found[-1] = replace(found[-1], end=part.end)
+            else:
+                found.append(part)
+    return found
+
+
+def _is_unplanned_downtime(stretch: Stretch) -> bool:
+    return stretch.serves is False and not stretch.planned
 
 
 def absences(events: Iterable[pb.Event], span: Span) -> list[Stretch]:

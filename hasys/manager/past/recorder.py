@@ -7,6 +7,7 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 
 from hasys.manager.clusters import Cluster
+from hasys.manager.outages.log import OutageLog
 from hasys.manager.past.events import Events
 from hasys.manager.past.keeping import Keeping
 from hasys.model.errors import HasysError, Unavailable
@@ -28,8 +29,14 @@ class Recorder:
     """Is given new events by ``told``; ``run`` does the rest."""
 
     def __init__(
-        self, events: Events, keeping: Keeping, clusters: Iterable[Cluster], clock: Callable[[], float]
+        self,
+        events: Events,
+        keeping: Keeping,
+        clusters: Iterable[Cluster],
+        clock: Callable[[], float],
+        outages: OutageLog | None = None,
     ) -> None:
+        self._outages = outages
         self._events = events
         self._keeping = keeping
         self._clusters = clusters
@@ -87,6 +94,10 @@ class Recorder:
                 log.debug("events of %s still wait: %s", cluster.name, error)
                 self._behind[cluster.id] = waiting
 
+    def is_behind(self, cluster: str) -> bool:
+        """Return whether events of this cluster are waiting for the database."""
+        return cluster in self._behind
+
     async def note(self) -> None:
         """Of whom nothing is missing now."""
         complete = self._followed - self._behind.keys()
@@ -102,7 +113,10 @@ class Recorder:
         times = [one.time for one in self._clusters if one.time is not None and _is_heard(one)]
         if not times:
             return 0
-        return await self._events.forget(await self._keeping.horizon(min(self._clock(), *times)))
+        horizon = await self._keeping.horizon(min(self._clock(), *times))
+        if self._outages is not None:
+            await self._outages.forget(horizon)
+        return await self._events.forget(horizon)
 
 
 def _is_heard(cluster: Cluster) -> bool:

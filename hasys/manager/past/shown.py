@@ -33,7 +33,7 @@ def move(moved: Moved) -> pb.Move:
 def availability(cluster: str, group: str, found: Record) -> pb.GroupAvailability:
     return pb.GroupAvailability(
         cluster=cluster, group=group, known=lasted(found.known), down=lasted(found.down),
-        planned=lasted(found.planned),
+        planned=lasted(found.planned), unobserved=lasted(found.unobserved),
         interruptions=map(interruption, found.interruptions),
     )  # fmt: skip
 

@@ -8,13 +8,14 @@ from hasys.api.schema.access import Role
 from hasys.manager.calls import Asker
 from hasys.manager.clusters import Cluster
 from hasys.manager.live import Sees
+from hasys.manager.outages.log import OutageLog
 from hasys.manager.past import figures as kept
 from hasys.manager.past.events import Events, Span
 from hasys.manager.past.history import History, Moved, of_group
 from hasys.manager.past.interruptions import Stretch
 from hasys.manager.past.shown import interruption, lasted, move, stamp
 from hasys.manager.past.words import Wanted, Word, mark
-from hasys.manager.services.past import SERVING
+from hasys.manager.services.past import last_known_serving
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound
 
@@ -34,9 +35,10 @@ class Figures:
         clusters: Iterable[Cluster],
         clock: Callable[[], float],
         sees: Callable[[Asker], Sees],
+        outages: OutageLog | None = None,
     ) -> None:
         self._figures = figures
-        self._history = History(events)
+        self._history = History(events, outages)
         self._clusters = clusters
         self._clock = clock
         self._sees = sees
@@ -73,7 +75,7 @@ class Figures:
             return [], [], []
         moves = await self._history.moves(Wanted((of_group(cluster.id, group),)), span, MOVES)
         now = news.view if news is not None else None
-        serves = None if now is None else now.phase in SERVING
+        serves = None if news is None else last_known_serving(cluster, news)
         interruptions = await self._history.interruptions(cluster.id, group, span, serves)
         nodes = {*now.nodes, *now.hindered} if now is not None else set[str]()
         return sorted(nodes | {one.line.node for one in moves}), moves, list(interruptions)

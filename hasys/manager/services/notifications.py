@@ -60,7 +60,7 @@ class Notifications:
 
     # ------------------------------------------------------------ contacts
     async def put_contact(self, request: pb.Contact, asker: Asker) -> pb.NotificationSettings:
-        """A new one gets rules that wake nobody without need."""
+        """Add or change a contact. A new one gets a default rule."""
         new = not request.id
         contact = await self._checked(request)
         if any(one.name == contact.name and one.id != contact.id for one in self._book.contacts.values()):
@@ -174,17 +174,12 @@ class Notifications:
 
 
 def _first_rules(contact: pb.Contact) -> list[pb.Rule]:
-    """What is critical is told at any time, what costs redundancy by day; other systems are told everything."""
+    """Return the rules of a new contact. Users get warnings at any hour, because the next failure after a lost node or
+    a failover is an outage. Other systems get every event."""
     kind = contact.WhichOneof("way")
     if kind == "heartbeat":
         return []
-    if kind in MACHINES:
-        return [pb.Rule(contacts=[contact.id], grade=str(Grade.NORMAL))]
-    by_day = pb.Hours(begin="08:00", end="20:00", time_zone=contact.time_zone)
-    return [
-        pb.Rule(contacts=[contact.id], grade=str(Grade.CRITICAL)),
-        pb.Rule(contacts=[contact.id], grade=str(Grade.WARNING), hours=by_day),
-    ]
+    return [pb.Rule(contacts=[contact.id], grade=str(Grade.NORMAL if kind in MACHINES else Grade.WARNING))]
 
 
 def _place(entry: pb.SilenceEntry) -> str:

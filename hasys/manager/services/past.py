@@ -13,6 +13,7 @@ from hasys.manager.accounts import Accounts
 from hasys.manager.calls import Asker
 from hasys.manager.clusters import Cluster, Clusters
 from hasys.manager.live import Sees
+from hasys.manager.outages.log import OutageLog
 from hasys.manager.past.asked import read
 from hasys.manager.past.events import ALWAYS, Events, Span
 from hasys.manager.past.history import History, moves_of, of_group
@@ -50,10 +51,14 @@ class Past:
         accounts: Accounts,
         sees: Callable[[Asker], Sees],
         acknowledged: Callable[[int], pb.Acknowledgement | None] = lambda event: None,
+        outages: OutageLog | None = None,
+        is_behind: Callable[[str], bool] = lambda cluster: False,
     ) -> None:
+        """``is_behind`` returns whether events of a cluster are still waiting for the database."""
+        self._is_behind = is_behind
         self._acknowledged = acknowledged
         self._events = events
-        self._history = History(events)
+        self._history = History(events, outages)
         self._keeping = keeping
         self._clusters = clusters
         self._accounts = accounts
@@ -126,12 +131,14 @@ class Past:
         spans = []
         for cluster in clusters:
             first, last = reach.get(cluster.id, (now, now))
-            span = Span(max(month.begin, first), min(month.end, now, last))
+            if not self._is_behind(cluster.id):
+                last = max(last, cluster.outages.observed_until)
+            span = Span(max(month.begin, first), min(month.end, max(now, cluster.outages.observed_until), last))
             if span.begin >= span.end:
                 continue
             spans.append(span)
             there = {news.view.name: news for news in cluster.picture.groups()}
-            serving = {name: news.view.phase in SERVING for name, news in there.items()}
+            serving = {name: last_known_serving(cluster, news) for name, news in there.items()}
             found = await self._history.records(cluster.id, span, serving, partial(_may_see, sees, cluster, there))
             response.groups.extend(availability(cluster.id, name, one) for name, one in found.items())
         if spans:
@@ -175,6 +182,12 @@ class Past:
 
     def _named(self, cluster: str) -> str:
         return next((one.name for one in self._clusters if one.id == cluster), cluster)
+
+
+def last_known_serving(cluster: Cluster, news: pb.GroupNews) -> bool:
+    """Return whether the group served when the cluster last had a majority. Observed outages are added separately."""
+    tracked = cluster.outages.groups.get(news.view.name)
+    return news.view.phase in SERVING if tracked is None else tracked.serving
 
 
 def _may_see(sees: Sees, cluster: Cluster, there: Mapping[str, pb.GroupNews], group: str) -> bool:

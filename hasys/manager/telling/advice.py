@@ -5,13 +5,8 @@ from __future__ import annotations
 from functools import cache
 from importlib.resources import files
 
+from hasys.manager.telling import observed
 from hasys.v1 import objects_pb2 as objects
-
-SILENT, HEARD = "ClusterSilent", "ClusterHeard"
-"""Reasons of events that the manager makes itself."""
-_OWN = {
-    SILENT: "See whether its servers run, and whether the manager reaches them. Its services may go on all the same."
-}
 
 
 def advice(event: objects.Event) -> str:
@@ -30,4 +25,4 @@ def named(text: str, event: objects.Event) -> str:
 def _table() -> dict[str, str]:
     page = (files("hasys") / "pages" / "reference" / "events.md").read_text("utf-8")
     rows = [row.strip("|\n").split(" | ") for row in page.splitlines() if "` | " in row]
-    return {row[0].strip(): row[-2].strip() for row in rows} | _OWN
+    return {row[0].strip(): row[-2].strip() for row in rows} | dict(observed.ADVICE)

@@ -37,7 +37,6 @@ class Followed:
     event: int
     time: float
     """Of the latest, by the cluster's clock; without one: when it was added, by ours."""
-    silent: bool = False
 
     def is_new(self, event: objects.Event, ahead: float) -> bool:
         """A cluster that was restored from a backup counts its events from there on: then their times are later."""
@@ -85,7 +84,7 @@ class Book:
         entries = (pb.SilenceEntry.FromString(_bytes(row["body"])) for row in silences)
         self.silences = {entry.id: entry for entry in entries}
         for row in followed:
-            self.followed[str(row["cluster"])] = Followed(row["event"], row["time"], row["silent"])  # type: ignore[arg-type]
+            self.followed[str(row["cluster"])] = Followed(row["event"], row["time"])  # type: ignore[arg-type]
         for row in gatherings:
             state = json.loads(str(row["state"]))
             incident = pb.Incident.FromString(_bytes(row["incident"]))
@@ -150,16 +149,21 @@ class Book:
 
     def put_followed(self, cluster: str) -> None:
         known = self.followed[cluster]
-        self._ledger.put(FOLLOWED, cluster=cluster, event=known.event, time=known.time, silent=known.silent)
+        self._ledger.put(FOLLOWED, cluster=cluster, event=known.event, time=known.time)
 
     def gather(self, cluster: str, name: str, event: objects.Event, age: float, now: float) -> None:
         group, node = subject_of(event)
-        key = cluster, f"group {group}" if group else f"node {node}"
+        key = _key(cluster, group, node)
         if key not in self.gatherings:
             self.gatherings[key] = Gathering(pb.Incident(cluster=cluster, group=group, node=node))
         self.gatherings[key].incident.cluster_name = name
         self.gatherings[key].add(event, age, now)
         self.put_gathering(key)
+
+    def troubles(self, cluster: str, group: str, node: str = "") -> Mapping[str, str]:
+        """Return the open troubles of a group or node, or of the cluster itself if both names are empty."""
+        gathering = self.gatherings.get(_key(cluster, group, node))
+        return gathering.troubles if gathering is not None else {}
 
     def put_gathering(self, key: tuple[str, str]) -> None:
         known = self.gatherings[key]
@@ -220,6 +224,10 @@ class Book:
         """Forget what ended before that time."""
         ended = (DELIVERIES.c.state != WAITING) & (DELIVERIES.c.id < new_id(before))
         await self._database.do(lambda connection: connection.execute(sa.delete(DELIVERIES).where(ended)))
+
+
+def _key(cluster: str, group: str, node: str) -> tuple[str, str]:
+    return cluster, f"group {group}" if group else f"node {node}"
 
 
 def new_id(now: float) -> str:

@@ -1,7 +1,8 @@
 """Which events belong together, and when somebody is told of them. Pure: times are given.
 
 Events about one group, or one node, that come within a short while are one incident. It is told once, when it has gone
-quiet; again only for what follows, and not sooner than after ``AGAIN``, unless it has become worse.
+quiet; again only for what follows, and not sooner than after ``AGAIN``, unless it has become worse. An
+outage that the manager observes itself, and its end, are sent without delay.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from hasys.manager.telling import observed
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.events import Grade
 from hasys.v1 import objects_pb2 as objects
@@ -41,10 +43,11 @@ ENDS: Mapping[str, tuple[str, ...]] = {
     "NetworkBack": ("NetworkLost",),
     "PacketsPass": ("PacketsLost",),
     "CertificateRenewed": ("CertificateEnds",),
-    "ClusterHeard": ("ClusterSilent",),
+    **observed.ENDS,
 }  # fmt: skip
 """Reason -> the reasons whose trouble is over with it."""
-_LASTING = frozenset(reason for ended in ENDS.values() for reason in ended)
+LASTING = frozenset(reason for ended in ENDS.values() for reason in ended)
+"""Reasons that describe a condition, which lasts until another event ends it."""
 _OF_ALL = ("GroupRunning", "GroupStopped")
 """They end the troubles of every resource and monitor of the group."""
 
@@ -77,13 +80,17 @@ class Gathering:
         if len(found.events) > MOST:
             _leave_out(found)
         found.late = found.late or age > OLD
+        if event.reason in observed.ENDS:  # the recipients of an alert also get the message that replaces it
+            for reason in observed.ENDS[event.reason]:
+                found.grade = worse(
+                    found.grade or event.type, self.troubles.get(trouble_key(event, reason), event.type)
+                )
         self._judge(event)
         found.over = not self.troubles
         found.grade = self._grade(event)
 
     def _judge(self, event: objects.Event) -> None:
         """Begin or end a trouble."""
-        about = f"{event.regarding.kind}/{event.regarding.name}"
         if event.reason == "GroupDeleted":
             self.troubles.clear()
         for reason in ENDS.get(event.reason, ()):
@@ -91,9 +98,9 @@ class Gathering:
                 for key in [key for key in self.troubles if key.startswith(f"{reason} ")]:
                     del self.troubles[key]
             else:
-                self.troubles.pop(f"{reason} {about}", None)
-        if event.reason in _LASTING:
-            self.troubles[f"{event.reason} {about}"] = event.type
+                self.troubles.pop(trouble_key(event, reason), None)
+        if event.reason in LASTING:
+            self.troubles[trouble_key(event)] = event.type
 
     def _grade(self, event: objects.Event) -> str:
         worst = worse(self.incident.grade or str(Grade.NORMAL), event.type)
@@ -105,6 +112,8 @@ class Gathering:
         """When to tell; None: there is nothing to tell."""
         if not self.incident.events:
             return None
+        if any(event.reason in observed.GRADES for event in self.incident.events):
+            return self.last
         soon = min(self.last + QUIET, self.first + LONGEST)
         if self.told is None or rank(self.incident.grade) > rank(self.told_grade):
             return soon
@@ -123,7 +132,8 @@ class Gathering:
         )
         if told:
             self.told = now
-            self.told_grade = min(taken.grade, str(Grade.WARNING), key=rank) if taken.over else taken.grade
+            still_critical = Grade.CRITICAL in self.troubles.values()
+            self.told_grade = taken.grade if still_critical else min(taken.grade, str(Grade.WARNING), key=rank)
             self.owed = "" if taken.over else worse(taken.grade, self.owed or taken.grade)
         return taken
 
@@ -152,6 +162,36 @@ def _leave_out(incident: pb.Incident) -> None:
     normal = (n for n, event in enumerate(incident.events) if event.type == Grade.NORMAL and n < MOST - 1)
     del incident.events[next(normal, MOST // 2)]
     incident.left_out += 1
+
+
+def trouble_key(event: objects.Event, reason: str = "") -> str:
+    """Return the key in ``Gathering.troubles`` for the event's object and a reason, by default the event's own."""
+    return f"{reason or event.reason} {event.regarding.kind}/{event.regarding.name}"
+
+
+def leading_event(incident: pb.Incident) -> objects.Event:
+    """Return the event that the headline of the incident is about."""
+    events = incident.events
+    for event in reversed(events):
+        if event.reason in observed.GRADES:
+            if event.reason in observed.RECOVERIES and any(one.type == Grade.CRITICAL for one in events):
+                break  # the recipient has not yet been notified of the outage that has ended
+            return event
+        if event.type == Grade.CRITICAL:
+            break
+    if (running := completed_failover(incident)) is not None:
+        return running
+    if incident.over and incident.grade != Grade.NORMAL and all(one.type == Grade.NORMAL for one in events):
+        return next((one for one in reversed(events) if one.reason in ENDS), events[-1])
+    return max(reversed(events), key=lambda one: rank(one.type))
+
+
+def completed_failover(incident: pb.Incident) -> objects.Event | None:
+    """Return the event with which the incident's failover succeeded, unless something critical happened as well."""
+    events = incident.events
+    begun = next((n for n, one in enumerate(events) if one.reason == "FailoverStarted"), len(events))
+    running = next((one for one in reversed(events[begun:]) if one.reason == "GroupRunning"), None)
+    return running if incident.grade != Grade.CRITICAL else None
 
 
 def subject_of(event: objects.Event) -> tuple[str, str]:

@@ -29,6 +29,10 @@ class Ledger:
     def drop(self, table: sa.Table, *key: object) -> None:
         self._changed[table, key] = None
 
+    def rows(self, table: sa.Table) -> dict[tuple[object, ...], Mapping[str, Any] | None]:
+        """Return the unwritten rows of a table by key. None marks a row to delete."""
+        return {key: row for (of, key), row in self._changed.items() if of is table}
+
     async def write(self) -> None:
         """Raises ``Unavailable``: then all of it waits for the next time."""
         async with self._one:

@@ -70,6 +70,8 @@ class Outbox:
 
     def add(self, parcel: Parcel) -> Parcel:
         """What waits about the same group and follows is told together with it. Returns what holds it now."""
+        if parcel.incident.grade == Grade.CRITICAL:  # it must not wait for the backoff of an earlier message
+            pause_is_over(one for one in self.parcels.values() if one.contact == parcel.contact)
         for known in self.parcels.values():
             same = known.contact == parcel.contact and known.about == parcel.about
             if same and not known.sending and known.incident.events and parcel.incident.events:

@@ -8,19 +8,20 @@ import logging
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from datetime import datetime, timedelta
+from functools import partial
 
 from hasys.manager.clusters import Cluster
-from hasys.manager.telling.advice import HEARD, SILENT
 from hasys.manager.telling.book import Book, new_id
+from hasys.manager.telling.conditions import ConditionMonitor
 from hasys.manager.telling.incidents import OLD
 from hasys.manager.telling.outbox import DELIVERED, DROPPED, FAILED, WAITING, Parcel, pause_is_over
+from hasys.manager.telling.outdated import current_state
 from hasys.manager.telling.rules import is_past, minutes, readers, zone
 from hasys.manager.telling.threads import in_thread
 from hasys.manager.telling.ways import NotSent, send
 from hasys.manager.telling.wording import Message, Writer
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
-from hasys.model.events import Grade
 from hasys.model.records import Phase
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
@@ -29,8 +30,6 @@ log = logging.getLogger("hasys.manager")
 
 TURN = 1.0
 """Seconds between two looks."""
-SILENCE = 180.0
-"""Seconds after which a cluster that is not heard is told."""
 KEPT = 30 * 86400.0
 """Seconds for which ended deliveries are shown."""
 _SIGN = 4 * 60
@@ -64,8 +63,7 @@ class Teller:
         self._monotonic = monotonic
         self._send = send
         self._sending: set[asyncio.Task[None]] = set()
-        self._heard: dict[str, tuple[float | None, float]] = {}
-        """Cluster -> when it was heard last, by its own count, and by the clock that never jumps."""
+        self._monitors: dict[str, ConditionMonitor] = {}
         self._beats: dict[str, float] = {}
         self._signs: dict[str, float] = {}
         """Contact -> when it got its last sign of life, by the clock that never jumps."""
@@ -93,7 +91,7 @@ class Teller:
     async def turn(self) -> None:
         """One look."""
         now = self.clock()
-        self._look_after_clusters(now)
+        self._observe_clusters(now)
         self._gathered(now)
         self._give_signs(now)
         self._forget_silences(now)
@@ -103,7 +101,8 @@ class Teller:
             book.put_parcel(parcel)
         for parcel in leaving.dropped:
             book.put_parcel(parcel, DROPPED, now)
-        ready = [(book.contacts[contact], parcels) for contact, parcels in leaving.ready.items()]
+        sendable = {contact: self._sendable(parcels) for contact, parcels in leaving.ready.items()}
+        ready = [(book.contacts[contact], parcels) for contact, parcels in sendable.items() if parcels]
         for _, parcels in ready:
             for parcel in parcels:
                 parcel.sending = True
@@ -163,23 +162,34 @@ class Teller:
             if gathering.is_past(now):
                 self.book.forget(key)
 
-    def _look_after_clusters(self, now: float) -> None:
-        """A cluster that is silent for long is itself told."""
-        known = {cluster.id: cluster for cluster in self._clusters}
-        for gone in self.book.followed.keys() - known.keys():
-            self.book.forget_cluster(gone)
+    def _observe_clusters(self, now: float) -> None:
+        """Raise and clear the alerts that follow from the observed state."""
+        book, known = self.book, {cluster.id: cluster for cluster in self._clusters}
+        for gone in book.followed.keys() - known.keys():
+            book.forget_cluster(gone)
+            self._monitors.pop(gone, None)
         for cluster in known.values():
-            heard, since = self._heard.get(cluster.id, (None, self._monotonic()))
-            if cluster.heard != heard:
-                since = self._monotonic()
-            self._heard[cluster.id] = cluster.heard, since
-            followed = self.book.follow(cluster.id, now)
-            silent = self._monotonic() - since > SILENCE
-            if silent == followed.silent or (not silent and cluster.heard is None):
-                continue
-            followed.silent = silent
-            self.book.put_followed(cluster.id)
-            self.book.gather(cluster.id, cluster.name, _about(cluster, silent=silent, now=now), 0.0, now)
+            book.follow(cluster.id, now)
+            alerted = [one.incident.group for (of, _), one in book.gatherings.items() if of == cluster.id]
+            monitor = self._monitors.setdefault(cluster.id, ConditionMonitor())
+            for event in monitor.events(cluster, alerted, partial(book.troubles, cluster.id), self._monotonic()):
+                event.time.FromNanoseconds(int((now + cluster.ahead) * 1e9))
+                book.gather(cluster.id, cluster.name, event, 0.0, now)
+                book.put_followed(cluster.id)
+
+    def _sendable(self, parcels: Sequence[Parcel]) -> list[Parcel]:
+        """Hold back messages for the few seconds in which it is unclear whether their cluster is still up."""
+        undecided = {cluster.id for cluster in self._clusters if cluster.outages.is_undecided}
+        return [parcel for parcel in parcels if parcel.incident.cluster not in undecided]
+
+    def _as_of_now(self, incident: pb.Incident) -> pb.Incident:
+        """Return a copy of a queued incident that names the current state if its headline is outdated."""
+        made = pb.Incident()
+        made.CopyFrom(incident)
+        for cluster in self._clusters:
+            if cluster.id == made.cluster:
+                made.current = current_state(made, cluster, self.book.troubles(made.cluster, made.group, made.node))
+        return made
 
     def _give_signs(self, now: float) -> None:
         for contact in list(self.book.contacts.values()):
@@ -225,12 +235,12 @@ class Teller:
     def _message(self, contact: pb.Contact, parcels: Sequence[Parcel], now: float) -> Message:
         """All that is due for this contact. The same parcels have the same id when they are sent again."""
         key = hashlib.sha256(" ".join(sorted(parcel.id for parcel in parcels)).encode()).hexdigest()[:32]
-        incidents = [parcel.incident for parcel in parcels if parcel.incident.events]
+        incidents = [self._as_of_now(parcel.incident) for parcel in parcels if parcel.incident.events]
         if incidents:
             return Writer(contact).about(incidents, key, now)
         groups = [(cluster.name, view) for cluster in self._clusters for view in cluster.picture.views()]
         wrong = [(f"{name}/{view.name}", said) for name, view in groups if (said := _wrong(view))]
-        silent = [cluster.name for cluster in self._clusters if cluster.trouble]
+        silent = [cluster.name for cluster in self._clusters if cluster.trouble or cluster.outages.is_lost]
         return Writer(contact).daily(key, now, len(groups), wrong, silent)
 
     def _beat(self) -> None:
@@ -278,17 +288,6 @@ def sign_day(contact: pb.Contact, now: float) -> str:
     here = datetime.fromtimestamp(now, zone(contact.time_zone))
     late = here.hour * 60 + here.minute - minutes(contact.daily)
     return (here - timedelta(days=late < 0)).date().isoformat() if late % (24 * 60) < _SIGN else ""
-
-
-def _about(cluster: Cluster, *, silent: bool, now: float) -> objects.Event:
-    """An event that no cluster could tell."""
-    made = objects.Event(type=str(Grade.CRITICAL if silent else Grade.NORMAL), reason=SILENT if silent else HEARD)
-    made.regarding.kind, made.regarding.name = "Cluster", cluster.id
-    made.cause = cluster.trouble if silent else ""
-    said = f"cluster {cluster.name} is {'not heard' if silent else 'heard again'}"
-    made.message = f"{said}: {made.cause}" if made.cause else said
-    made.time.FromNanoseconds(int(now * 1e9))
-    return made
 
 
 def _wrong(view: api.GroupView) -> str:

@@ -11,8 +11,9 @@ from datetime import datetime
 from urllib.parse import quote
 
 from hasys.korean import korean
+from hasys.manager.telling import observed
 from hasys.manager.telling.advice import advice, named
-from hasys.manager.telling.incidents import ENDS, rank
+from hasys.manager.telling.incidents import completed_failover, leading_event, rank
 from hasys.manager.telling.rules import zone
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.events import Grade
@@ -31,12 +32,12 @@ _WORDS = {
         "more": "{subject}, and {count} more", "others": "and {count} more: see the page",
         "late": "This is not new: it happened earlier and is told only now.",
         "moved": "{group} runs on {node} after a failover", "cluster": "Cluster",
-        "sign": "Sign of life",
+        "sign": "Sign of life", "earlier": "{current} (earlier: {subject})",
         "test": "hasys: a test message", "tested": "{name} is told in this way. Nothing has happened.",
         "daily": "hasys watches: {groups} groups, {wrong} not well",
         "well": "hasys watches: all {groups} groups are well",
         "alive": "This message comes each day. If it does not, the manager is off, or its way to you.",
-        "unheard": "{name} is not heard",
+        "unheard": "{name} is unreachable or has no majority",
     },
     "ko": {
         "Normal": "알림", "Warning": "경고", "Critical": "심각", "over": "복구",
@@ -44,12 +45,12 @@ _WORDS = {
         "more": "{subject} 외 {count}건", "others": "외 {count}건은 관리 페이지에서 볼 수 있습니다",
         "late": "지난 일을 이제 알립니다.",
         "moved": "{group} 그룹이 장애 절체되어 {node} 노드에서 실행 중입니다", "cluster": "클러스터",
-        "sign": "생존 신호",
+        "sign": "생존 신호", "earlier": "{current} (이전: {subject})",
         "test": "hasys 시험 메시지", "tested": "{name} 연락처에는 이렇게 알립니다. 아무 일도 일어나지 않았습니다.",
         "daily": "hasys 감시 중: 그룹 {groups}개 중 {wrong}개에 문제가 있습니다",
         "well": "hasys 감시 중: 그룹 {groups}개 모두 정상",
         "alive": "이 메시지는 매일 옵니다. 오지 않으면 관리 서버나 메시지 경로에 문제가 있는 것입니다.",
-        "unheard": "{name} 클러스터와 연락이 되지 않습니다",
+        "unheard": "{name} 클러스터에 연결할 수 없거나 과반수가 없습니다",
     },
 }  # fmt: skip
 
@@ -81,7 +82,7 @@ class Writer:
     def about(self, incidents: Sequence[pb.Incident], key: str, now: float) -> Message:
         """What happened. The subject is about the worst."""
         found = sorted(incidents, key=_begun)
-        worst = max(found, key=lambda one: (rank(one.grade), not one.over, bool(one.group)))
+        worst = max(found, key=_importance)
         subject = self.headline(worst)
         if len(found) > 1:
             subject = self._say("more", subject=shorten(subject, SUBJECT - 30), count=len(found) - 1)
@@ -124,17 +125,15 @@ class Writer:
         events = incident.events
         if not events:
             return self._words["sign"]
-        begun = next((n for n, one in enumerate(events) if one.reason == "FailoverStarted"), len(events))
-        running = next((one for one in reversed(events[begun:]) if one.reason == "GroupRunning"), None)
-        if running is not None and incident.grade != Grade.CRITICAL:
-            return self._say("moved", group=incident.group, node=running.node)
-        if _only_good(incident):
-            return self._event(next((one for one in reversed(events) if one.reason in ENDS), events[-1]))
-        return self._event(max(reversed(events), key=lambda one: rank(one.type)))
+        event = leading_event(incident)
+        said = self._event(event)
+        if event.reason == "GroupRunning" and completed_failover(incident) is not None:
+            said = self._say("moved", group=incident.group, node=event.node)
+        return self._say("earlier", current=self._said(incident.current), subject=said) if incident.current else said
 
     def _part(self, incident: pb.Incident, now: float, *, alone: bool) -> list[str]:
         """Why, what to do, what happened; beside others only the first two."""
-        first = _trouble(incident)
+        first = None if incident.current or _only_good(incident) else _trouble(incident)
         headline, cause = self.headline(incident), self._cause(incident)
         lines = [headline if alone else f"{self._time(incident.events[0], now)}  {headline}"]
         if cause and cause not in headline:
@@ -156,6 +155,8 @@ class Writer:
 
     def _cause(self, incident: pb.Incident) -> str:
         """What began it."""
+        if (leading := leading_event(incident)).reason in observed.GRADES:
+            return self._said(leading.cause)
         first = _trouble(incident)
         return "" if first is None else self._said(first.cause) or self._event(first)
 
@@ -193,7 +194,18 @@ def _begun(incident: pb.Incident) -> tuple[int, int]:
 
 def _only_good(incident: pb.Incident) -> bool:
     """It tells the end of a trouble that was told before."""
+    if incident.current:
+        return False
+    if incident.events and leading_event(incident).reason in observed.RECOVERIES:
+        return True
     return incident.over and incident.grade != Grade.NORMAL and _trouble(incident) is None
+
+
+def _importance(incident: pb.Incident) -> tuple[int | bool, ...]:
+    """Order incidents for the subject: by severity, then open before ended, then a cluster outage before its groups."""
+    is_outage = leading_event(incident).reason in observed.GRADES and not incident.group
+    is_open = not _only_good(incident) and not incident.current
+    return rank(incident.grade), is_open, is_outage, not incident.over, bool(incident.group)
 
 
 def _trouble(incident: pb.Incident) -> objects.Event | None:
@@ -201,4 +213,4 @@ def _trouble(incident: pb.Incident) -> objects.Event | None:
 
 
 def _by_grade(incident: pb.Incident) -> list[objects.Event]:
-    return sorted(incident.events, key=lambda event: -rank(event.type))
+    return [leading_event(incident), *sorted(incident.events, key=lambda event: -rank(event.type))]

@@ -2027,6 +2027,7 @@ class GroupAvailability(_message.Message):
     DOWN_FIELD_NUMBER: _builtins.int
     PLANNED_FIELD_NUMBER: _builtins.int
     INTERRUPTIONS_FIELD_NUMBER: _builtins.int
+    UNOBSERVED_FIELD_NUMBER: _builtins.int
     cluster: _builtins.str
     group: _builtins.str
     @_builtins.property
@@ -2041,6 +2042,10 @@ class GroupAvailability(_message.Message):
 
     @_builtins.property
     def interruptions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Interruption]: ...
+    @_builtins.property
+    def unobserved(self) -> _duration_pb2.Duration:
+        """time in which the group's state is not known; not part of "known" """
+
     def __init__(
         self,
         *,
@@ -2050,10 +2055,11 @@ class GroupAvailability(_message.Message):
         down: _duration_pb2.Duration | None = ...,
         planned: _duration_pb2.Duration | None = ...,
         interruptions: _abc.Iterable[Global___Interruption] | None = ...,
+        unobserved: _duration_pb2.Duration | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["down", b"down", "known", b"known", "planned", b"planned"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["down", b"down", "known", b"known", "planned", b"planned", "unobserved", b"unobserved"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "down", b"down", "group", b"group", "interruptions", b"interruptions", "known", b"known", "planned", b"planned"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "down", b"down", "group", b"group", "interruptions", b"interruptions", "known", b"known", "planned", b"planned", "unobserved", b"unobserved"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3048,6 +3054,7 @@ class Incident(_message.Message):
     LATE_FIELD_NUMBER: _builtins.int
     LEFT_OUT_FIELD_NUMBER: _builtins.int
     LABELS_FIELD_NUMBER: _builtins.int
+    CURRENT_FIELD_NUMBER: _builtins.int
     cluster: _builtins.str
     """its id"""
     cluster_name: _builtins.str
@@ -3062,6 +3069,8 @@ class Incident(_message.Message):
     """it was long ago when the manager heard of it"""
     left_out: _builtins.int
     """events that are not among these"""
+    current: _builtins.str
+    """the state when the message was sent, if the events no longer describe it"""
     @_builtins.property
     def events(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.Event]:
         """in their order"""
@@ -3083,10 +3092,11 @@ class Incident(_message.Message):
         late: _builtins.bool = ...,
         left_out: _builtins.int = ...,
         labels: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        current: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "cluster_name", b"cluster_name", "events", b"events", "grade", b"grade", "group", b"group", "labels", b"labels", "late", b"late", "left_out", b"left_out", "node", b"node", "over", b"over"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "cluster_name", b"cluster_name", "current", b"current", "events", b"events", "grade", b"grade", "group", b"group", "labels", b"labels", "late", b"late", "left_out", b"left_out", "node", b"node", "over", b"over"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

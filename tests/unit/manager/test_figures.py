@@ -14,6 +14,7 @@ from hasys.manager.accounts import Person
 from hasys.manager.calls import Asker
 from hasys.manager.clusters import Cluster
 from hasys.manager.database import Database
+from hasys.manager.outages.tracker import OutageTracker
 from hasys.manager.past.events import Events
 from hasys.manager.past.figures import KEPT, LOOK, ROW, STEP
 from hasys.manager.past.figures import Figures as Kept
@@ -37,6 +38,7 @@ class FakeCluster:
     ahead: float = 0.0
     role: Role = Role.VIEWER
     picture: Picture = field(default_factory=Picture)
+    outages: OutageTracker = field(default_factory=lambda: OutageTracker(0.0, 0.0))
 
     def rights(self, person: Person) -> Rights:
         return Rights(self.role)

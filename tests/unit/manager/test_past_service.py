@@ -19,6 +19,7 @@ from hasys.manager.accounts import Accounts, Person
 from hasys.manager.calls import Asker
 from hasys.manager.clusters import Clusters
 from hasys.manager.database import Database
+from hasys.manager.outages.tracker import OutageTracker
 from hasys.manager.past.events import Events, Kept
 from hasys.manager.past.keeping import Keeping
 from hasys.manager.past.sheets import sheet
@@ -52,7 +53,7 @@ def past(database: Database, sees: Callable[[pb.GroupNews], bool] = lambda _: Tr
     picture = Picture()
     views = [api.GroupView(name="web", phase="Running"), api.GroupView(name="db", phase="Failed")]
     picture.see(api.StatusResponse(cluster=api.ClusterView(name="Seoul"), groups=views))
-    cluster = SimpleNamespace(id="a", name="Seoul", picture=picture, trouble="")
+    cluster = SimpleNamespace(id="a", name="Seoul", picture=picture, trouble="", outages=OutageTracker(0.0, 0.0))
     accounts = Accounts(database, lambda: NOW, lambda: NOW)
     return Past(
         Events(database), Keeping(database), cast("Clusters", [cluster]), accounts,

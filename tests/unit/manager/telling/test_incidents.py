@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from hasys.manager.telling import observed
 from hasys.manager.telling.incidents import AGAIN, ENDS, LONGEST, MOST, OLD, QUIET, Gathering
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.events import CATALOGUE, Grade
 from tests.unit.manager.telling.happenings import MONDAY, event, failover
-
-OWN = ("ClusterHeard", "ClusterSilent")
 
 
 @pytest.fixture
@@ -101,4 +100,4 @@ def test_a_quiet_group_is_forgotten_and_a_failed_one_is_not(web: Gathering) -> N
 
 def test_every_reason_that_begins_or_ends_a_trouble_is_in_the_catalogue() -> None:
     named = {*ENDS, *(reason for ended in ENDS.values() for reason in ended)}
-    assert sorted(named - CATALOGUE.keys()) == sorted(OWN)
+    assert sorted(named - CATALOGUE.keys()) == sorted(observed.GRADES)

@@ -17,7 +17,7 @@ from hasys.manager.telling.contacts import check, keep_secrets, shown
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
-from tests.unit.manager.telling.happenings import event
+from tests.unit.manager.telling.happenings import event, failover
 from tests.unit.manager.telling.world import World, mail
 
 pytestmark = [pytest.mark.anyio, pytest.mark.filterwarnings("ignore:'imghdr'")]  # a library of Apprise
@@ -66,19 +66,18 @@ def _new(**way: object) -> pb.Contact:
     return made
 
 
-async def test_a_new_contact_is_woken_by_what_is_critical_alone(service: Notifications, world: World) -> None:
-    settings = await service.put_contact(_new(), ADMINISTRATOR)
-    assert [(rule.grade, rule.hours.begin, rule.hours.time_zone) for rule in settings.rules] == [
-        ("Critical", "", ""),
-        ("Warning", "08:00", "Asia/Seoul"),
-    ]
+async def test_a_new_contact_gets_warnings_at_any_hour(service: Notifications, world: World) -> None:
+    await service.put_contact(_new(), ADMINISTRATOR)
     await world.tell(event("GroupPaused", world.now))  # at 21:00 in Seoul
-    await world.tell(event("RedundancyLost", world.now, "db", cause="n2 is lost"))
     await world.pass_time(60)
     assert world.subjects() == []
-    await world.tell(event("GroupFailed", world.now))
-    await world.pass_time(60)
-    assert world.subjects() == ["[Critical] web failed - factory"]
+    for events in (
+        [event("NodeLost", world.now)], failover(world.now), [event("RedundancyLost", world.now, "db")],
+        [event("GroupFailed", world.now)],
+    ):  # fmt: skip
+        await world.tell(*events)
+        await world.pass_time(10)
+        assert len(world.subjects()) == 1
 
 
 async def test_a_secret_goes_in_and_never_comes_out(service: Notifications, world: World, database: Database) -> None:

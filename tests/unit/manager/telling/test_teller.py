@@ -8,8 +8,7 @@ import pytest
 import sqlalchemy as sa
 
 from hasys.manager.database import Database
-from hasys.manager.telling.incidents import AGAIN, OLD
-from hasys.manager.telling.teller import SILENCE
+from hasys.manager.telling.incidents import OLD
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
 from hasys.v1 import api_pb2 as api
@@ -217,20 +216,6 @@ async def test_a_silence_tells_at_its_end_what_is_still_wrong(world: World) -> N
         ("web", "dropped"),
         ("db", "delivered"),
     }
-
-
-async def test_a_cluster_that_is_not_heard_is_told_and_so_is_its_return(world: World) -> None:
-    world.clusters[0].trouble = "no server answers"
-    await world.pass_time(SILENCE - 10)
-    assert world.subjects() == []
-    await world.pass_time(30)
-    assert world.subjects() == ["[Critical] cluster factory is not heard: no server answers - factory"]
-    await world.start()
-    await world.pass_time(600)
-    assert world.subjects() == []
-    world.clusters[0].trouble = ""
-    await world.pass_time(AGAIN)
-    assert world.subjects() == ["[OK] cluster factory is heard again - factory"]
 
 
 async def test_a_sign_of_life_comes_each_day_and_says_what_is_wrong(world: World) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from hasys.manager.telling.advice import advice
@@ -78,7 +80,7 @@ def test_the_longest_messages_can_be_read_on_a_phone_and_are_sent() -> None:
 def test_every_event_has_a_message_and_all_but_the_quiet_ones_say_what_to_do(language: str) -> None:
     silent = []
     for reason, row in CATALOGUE.items():
-        parts = dict.fromkeys(("operation", "name", "profile", "level", "actor", "object", "count"), "x")
+        parts = dict.fromkeys({*re.findall(r"\{(\w+)\}", row.template)} - {"group", "node", "cause"}, "x")
         made = event(reason, NOON, cause="why", **parts)
         message = _written(incident(made), language=language)
         assert message.subject

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from hasys.manager.database import Database
+from hasys.manager.outages.tracker import OutageTracker
 from hasys.manager.picture import Picture
 from hasys.manager.telling.book import Book
 from hasys.manager.telling.contacts import Vault
@@ -26,13 +27,23 @@ class FakeCluster:
 
     id: str = "c1"
     name: str = "factory"
-    heard: float | None = NOON
     ahead: float = 0.0
     trouble: str = ""
+    """Why no server answers. While it is empty, ``status`` arrives at every step."""
     picture: Picture = field(default_factory=Picture)
+    outages: OutageTracker = field(default_factory=lambda: OutageTracker(0.0, 0.0))
+    status: api.StatusResponse = field(default_factory=lambda: api.StatusResponse(cluster=api.ClusterView(quorum=True)))
 
     def show(self, *groups: api.GroupView) -> None:
-        self.picture.see(api.StatusResponse(groups=groups))
+        self.status = api.StatusResponse(cluster=api.ClusterView(quorum=True), groups=groups)
+        self.picture.see(self.status)
+
+    def step(self, now: float) -> None:
+        if self.trouble:
+            self.outages.tick(now)
+        else:
+            self.outages.see(self.status, now)
+            self.picture.see(self.status)
 
 
 def mail(key: str = "kim", **parts: object) -> pb.Contact:
@@ -58,7 +69,7 @@ class World:
     async def start(self) -> None:
         """Also after the manager was killed: what only its memory had is gone."""
         for cluster in self.clusters:
-            cluster.heard = None
+            cluster.outages = OutageTracker(self.monotonic, self.now - self.monotonic)
         self.book = Book(self.database, Vault(self._folder / "key"))
         await self.book.load()
         self.teller = Teller(self.book, self.clusters, lambda: self.now, lambda: self.monotonic, self._send)  # type: ignore[arg-type]
@@ -77,7 +88,7 @@ class World:
             self.now += step
             self.monotonic += step
             for cluster in self.clusters:
-                cluster.heard = cluster.heard if cluster.trouble else self.now
+                cluster.step(self.monotonic)
             await self.teller.turn()
             await self.teller.idle()
 

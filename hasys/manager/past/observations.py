@@ -1,0 +1,67 @@
+"""Corrects the periods that the manager observed with the events that the cluster reported afterwards. Pure.
+
+Times are microseconds since 1970.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from hasys.api.schema.timeline import WELL
+from hasys.manager.outages.tracker import NOT_OBSERVED, Period, State
+from hasys.v1 import objects_pb2 as pb
+
+REACH = 10_000_000
+"""A group's start and the status that shows it are at most this far apart while the manager is connected."""
+
+
+def reconcile(periods: Sequence[Period], events: Sequence[pb.Event]) -> list[Period]:
+    """Return the periods of one group that count, with their exact ends. Both arguments are sorted by time."""
+    found: list[Period] = []
+    for episode in _episodes(periods):
+        found += _with_takeovers(_with_start(episode, events), events)
+    return found
+
+
+def _episodes(periods: Sequence[Period]) -> list[list[Period]]:
+    """Group the periods that follow each other without a gap."""
+    found: list[list[Period]] = []
+    for period in periods:
+        if found and found[-1][-1].end == period.begin:
+            found[-1].append(period)
+        else:
+            found.append([period])
+    return found
+
+
+def _with_start(episode: list[Period], events: Sequence[pb.Event]) -> list[Period]:
+    """End an episode at the event with which the group began to serve again."""
+    first, last = episode[0], episode[-1]
+    if not last.epoch:
+        return episode
+    starts = (_at(one) for one in events if one.reason in WELL and one.epoch == last.epoch)
+    started = next((at for at in starts if first.begin <= at <= last.end + REACH), None)
+    if started is None:
+        return [period for period in episode if not period.provisional]
+    dated = [replace(one, end=started if one is last else min(one.end, started)) for one in episode]
+    if started < last.end - REACH:
+        # The cluster started the group while the manager could not see it, so it may have worked all along.
+        dated = [replace(one, state=State.UNKNOWN, cause=NOT_OBSERVED) if one.provisional else one for one in dated]
+    return [period for period in dated if period.begin < period.end]
+
+
+def _with_takeovers(episode: list[Period], events: Sequence[pb.Event]) -> list[Period]:
+    """Extend downtime until the resources ran. Without a majority, a node reports only that it may start them."""
+    found = list(episode)
+    for index in range(1, len(found)):
+        before, period = found[index - 1], found[index]
+        if before.state is State.DOWN and period.state is State.UP:
+            starts = (_at(one) for one in events if one.reason == "ResourceStarted")
+            running = max((at for at in starts if period.begin < at < period.end), default=period.begin)
+            found[index - 1], found[index] = replace(before, end=running), replace(period, begin=running)
+    return found
+
+
+def _at(event: pb.Event) -> int:
+    return int(event.time.ToMicroseconds())

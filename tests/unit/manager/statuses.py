@@ -1,0 +1,27 @@
+"""Statuses of a cluster with the group ``web``, as its members send them."""
+
+from __future__ import annotations
+
+from hasys.v1 import api_pb2 as api
+
+
+def with_majority(
+    *, term: int = 1, epoch: int = 1, phase: str = "Running", node: str = "n1", policy: str = "", leased: bool = True,
+    lease: int = 1,
+) -> api.StatusResponse:  # fmt: skip
+    """Return the leader's status."""
+    status = api.StatusResponse(cluster=api.ClusterView(leader="w", term=term, quorum=True, policy=policy))
+    status.cluster.failover_bound.FromSeconds(lease)
+    status.nodes.add(name=node, state="Ready", lease=api.LeaseView(valid=leased))
+    active = node if phase == "Running" else ""
+    status.groups.add(name="web", phase=phase, epoch=epoch, active=active, nodes={node: "Active"})
+    return status
+
+
+def without_majority(member: str, *, held: bool = False, forced: bool = False, policy: str = "") -> api.StatusResponse:
+    """Return the status of a member that reaches no other."""
+    status = api.StatusResponse(cluster=api.ClusterView(member=member, policy=policy))
+    for name in ("n1", "n2", "w"):
+        status.nodes.add(name=name, state="NotReady" if name == member else "Lost")
+    status.groups.add(name="web", phase="Blocked", epoch=1, held_by=member if held else "", forced=forced)
+    return status

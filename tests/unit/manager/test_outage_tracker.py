@@ -1,0 +1,204 @@
+"""The availability report covers the times in which a cluster could record no events."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from hasys.api.server.localgroups import held_groups
+from hasys.manager.database import Database
+from hasys.manager.outages.log import OutageLog
+from hasys.manager.outages.probe import merge_answers
+from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, OutageTracker, Period
+from hasys.manager.past.events import ALWAYS, Span
+from hasys.manager.past.interruptions import Record, record
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as objects
+from tests.unit.manager.statuses import with_majority, without_majority
+from tests.unit.manager.told import T0, event
+
+STARTED = [event(1, "GroupAssigned", -10, group="web", epoch=1), event(2, "GroupRunning", -5, group="web", epoch=1)]
+
+
+class Observer:
+    """A tracker in virtual time. It has seen the group serve on n1 for the first 100 seconds."""
+
+    def __init__(self, policy: str = "") -> None:
+        self.now = 0.0
+        self.tracker = OutageTracker(0.0, T0)
+        self._stored: dict[int, Period] = {}
+        self.run(100, with_majority(policy=policy))
+
+    def run(self, seconds: float, *statuses: api.StatusResponse) -> None:
+        for _ in range(round(seconds * 2)):
+            self.now += 0.5
+            for status in statuses:
+                self.tracker.see(status, self.now)
+            self.tracker.tick(self.now)
+            for (_, begin), period in self.tracker.take_changes().items():
+                self._stored.pop(begin, None)
+                self._stored |= {begin: period} if period is not None else {}
+
+    def restart_after(self, seconds: float) -> None:
+        checkpoint = self.tracker.checkpoint()
+        self.now += seconds
+        self.tracker = OutageTracker(self.now, T0)
+        self.tracker.restore(checkpoint)
+
+    def report(self, events: Sequence[objects.Event] = ()) -> Record:
+        periods = [self._stored[begin] for begin in sorted(self._stored)]
+        return record([*STARTED, *events], Span(T0 * 10**6, self.tracker.observed_until), observed=periods)
+
+    def totals(self, events: Sequence[objects.Event] = ()) -> tuple[float, float]:
+        """Return the seconds of downtime and of unobserved time."""
+        report = self.report(events)
+        return report.down / 1e6, report.unobserved / 1e6
+
+
+def _restart(at: float) -> list[objects.Event]:
+    return [
+        event(3, "RestartOnNode", at - 1, group="web", epoch=2),
+        event(4, "GroupRunning", at, group="web", epoch=2),
+    ]
+
+
+def _about(down: float, unobserved: float = 0.0) -> object:
+    return pytest.approx((down, unobserved), abs=1.0)
+
+
+def test_time_without_a_majority_is_one_interruption_that_ends_when_the_group_runs() -> None:
+    observer = Observer()
+    observer.run(300, without_majority("n2"))
+    assert observer.totals() == _about(300)
+    observer.run(5, with_majority(term=2, phase="Starting", epoch=2))
+    observer.run(100, with_majority(term=2, epoch=2))
+    assert observer.totals(_restart(403)) == _about(303)
+    assert [one.cause for one in observer.report(_restart(403)).interruptions] == [NO_MAJORITY]
+
+
+def test_the_phase_stored_before_a_power_failure_does_not_end_the_outage() -> None:
+    observer = Observer()
+    observer.run(300)
+    observer.run(20, with_majority(term=2, leased=False))
+    observer.run(100, with_majority(term=2))
+    running = [event(3, "GroupRunning", 422, group="web", epoch=1)]  # a node that was rebooted resumes its epoch
+    assert observer.totals(running) == _about(322)
+    assert [one.cause for one in observer.report(running).interruptions] == [UNREACHABLE]
+
+
+def test_a_holder_that_survives_serves_until_its_lease_expires() -> None:
+    observer = Observer()
+    observer.run(1, with_majority(lease=5))
+    observer.run(5)
+    observer.run(95, without_majority("n1"))
+    assert observer.totals() == _about(95)
+
+
+@pytest.mark.parametrize("term", [1, 2], ids=["same leader", "no start event"])
+def test_a_manager_that_was_only_cut_off_takes_the_downtime_back(term: int) -> None:
+    observer = Observer()
+    observer.run(300)
+    assert observer.totals() == _about(300)
+    observer.run(10, with_majority(term=term))
+    assert observer.totals() == (0, 0)
+
+
+def test_a_failover_while_the_manager_was_cut_off_leaves_the_time_before_it_unknown() -> None:
+    observer = Observer()
+    observer.run(300)
+    observer.run(10, with_majority(term=2, epoch=2))
+    assert observer.totals(_restart(200)) == _about(1, 98.5)
+
+
+def test_a_forced_failover_ends_the_downtime() -> None:
+    observer = Observer()
+    observer.run(60, without_majority("n2"))
+    observer.run(240, without_majority("n2", held=True, forced=True))
+    observer.run(1, with_majority(term=2, phase="Blocked"))
+    observer.run(100, with_majority(term=2, epoch=3, node="n2"))
+    assert observer.totals() == _about(60)
+    app = objects.Key(kind="Application", group="web", name="app")
+    assert observer.totals([event(3, "ResourceStarted", 190, about=app, node="n2", epoch=2)]) == _about(90)
+
+
+def test_a_group_that_a_two_node_policy_keeps_running_is_up() -> None:
+    observer = Observer("safe")
+    observer.run(4)
+    observer.run(300, without_majority("n1", held=True, policy="safe"))
+    assert observer.totals() == (0, 0)
+
+
+def test_a_two_node_active_that_reboots_alone_is_down_until_it_serves_again() -> None:
+    observer = Observer("safe")
+    observer.run(50)
+    observer.run(10, without_majority("n1", policy="safe"))
+    observer.run(100, without_majority("n1", held=True, policy="safe"))
+    observer.run(10, with_majority(term=2, policy="safe"))
+    assert observer.totals() == _about(60)
+
+
+def test_an_older_two_node_member_cannot_report_its_groups_so_they_are_unknown() -> None:
+    observer = Observer("safe")
+    observer.run(100, without_majority("", policy="safe"))
+    assert observer.totals() == _about(0, 100)
+
+
+def test_time_in_which_the_manager_did_not_run_is_unknown_if_the_group_restarted() -> None:
+    observer = Observer()
+    observer.restart_after(1000)
+    observer.run(10, with_majority(term=2, epoch=2))
+    assert observer.totals(_restart(600)) == _about(1, 499)
+
+
+@pytest.mark.parametrize(("policy", "term", "unknown"), [("", 1, 0), ("", 2, 0), ("safe", 1, 0), ("safe", 2, 1000)])
+def test_time_in_which_the_manager_did_not_run_is_up_only_with_a_proof(policy: str, term: int, unknown: int) -> None:
+    observer = Observer(policy)
+    observer.restart_after(1000)
+    observer.run(10, with_majority(term=term, policy=policy))
+    assert observer.totals() == _about(0, unknown)
+
+
+def test_a_restart_of_the_manager_during_an_outage_keeps_what_it_observed() -> None:
+    observer = Observer()
+    observer.run(100, without_majority("n2"))
+    observer.restart_after(50)
+    observer.run(100, without_majority("n2"))
+    assert observer.totals() == pytest.approx((197, 53), abs=1.0)
+
+
+def test_a_frozen_manager_raises_no_alert_when_it_continues() -> None:
+    observer = Observer()
+    observer.now += 600
+    observer.run(3)
+    assert not observer.tracker.is_lost
+    observer.run(1, with_majority())
+    assert observer.totals() == (0, 0)
+
+
+@pytest.mark.anyio
+async def test_periods_and_the_checkpoint_survive_a_restart(database: Database) -> None:
+    observer = Observer()
+    observer.run(100)
+    await OutageLog(database, [cast(Any, SimpleNamespace(id="a", outages=observer.tracker))]).save()
+    cluster = cast(Any, SimpleNamespace(id="a", outages=OutageTracker(500.0, T0)))
+    log = OutageLog(database, [cluster])
+    await log.load()
+    log.restore(cluster)
+    assert [one.state for one in (await log.periods("a", ALWAYS))["web"]] == ["down", "unknown"]
+    cluster.outages.see(with_majority(), 501.0)
+    assert await log.periods("a", ALWAYS) == {}
+
+
+def test_the_page_shows_a_group_that_any_member_runs_without_a_majority() -> None:
+    answers = {"n2": without_majority("n2", held=True, forced=True), "w": without_majority("w")}
+    (view,) = merge_answers(answers).groups
+    assert (view.phase, view.active, view.forced) == ("Degraded", "n2", True)
+
+
+def test_a_member_reports_the_groups_that_its_guard_permits() -> None:
+    groups = [{"group": name, "permitted": name != "fenced"} for name in ("web", "db", "farm@n1", "fenced")]
+    oaths = [{"group": "web", "byPolicy": False}, {"group": "db", "byPolicy": True}]
+    assert held_groups({"groups": groups, "oaths": oaths}) == {"web": True, "db": False, "farm": False}
