@@ -129,10 +129,13 @@ async def answer_of(call: Any) -> Any:
     it. gRPC forwards another one (grpc/aio/_call.py: ``_invoke`` ends the call, and with it its own task), so that a
     limit around a call would end everything around the limit. Therefore the call is waited for from the side.
     """
+    answer = asyncio.ensure_future(call)
     try:
-        return await asyncio.shield(call)
+        return await asyncio.shield(answer)
     except asyncio.CancelledError:
         call.cancel()
+        # If the call has just failed, asyncio would log its error as never retrieved.
+        answer.add_done_callback(lambda done: done.cancelled() or done.exception())
         if cancelled.from_outside():
             raise
         raise Unknown("the connection was closed before the answer") from None
