@@ -48,7 +48,7 @@ class Monitored:
         self.client.wait_answer(60)
         print(f"recovery: {self.manager.receiver.wait(reason, moment).subject}")
         self.manager.receiver.wait("GroupRecovered", moment)
-        self.cluster.wait_settled(GROUP)
+        self.cluster.wait_settled(GROUP, redundant=self.cluster.witness is not None)
 
     def compare_downtime(self, since: float, down_before: float) -> None:
         measured = self.client.outage(since).longest
@@ -65,7 +65,7 @@ def _monitored(witness: str | None) -> Iterator[Monitored]:
         cluster.wait_ready(60)
         cluster.apply(group_manifest(GROUP) + address_manifest(f"{VIP}/24") + application_manifest(WEB_SERVER))
         manager = Manager(cluster)
-        cluster.wait_settled(GROUP)
+        cluster.wait_settled(GROUP, redundant=witness is not None)
         client = lab.http_probe(VIP, PORT)
         client.wait_answer(30)
         yield Monitored(cluster, manager, client)

@@ -139,6 +139,16 @@ class OutageTracker:
         """Return for how many seconds the majority has shown the group as not serving."""
         return self._now - self._down_since.get(group, self._now)
 
+    def changed_at(self) -> dict[str, int]:
+        """Return when each group that does not serve stopped, and when each group that was down was forced up."""
+        found = {name: self._stamp(since) for name, since in self._down_since.items()}
+        for name, group in self.groups.items():
+            if group.state is State.DOWN:
+                found[name] = min(group.periods[-1].begin, found.get(name, group.periods[-1].begin))
+            elif group.state is State.UP and len(group.periods) > 1:
+                found[name] = group.periods[-1].begin
+        return found
+
     def answers(self) -> dict[str, api.StatusResponse]:
         """Return the recent answers without a majority by member. Members that cannot name themselves share ""."""
         return {member: status for member, (at, status) in self._answers.items() if self._now - at < GAP}
@@ -217,16 +227,22 @@ class OutageTracker:
     def _on_down(self, name: str, group: TrackedGroup, answers: dict[str, api.StatusResponse]) -> None:
         cause = NO_MAJORITY if answers else UNREACHABLE
         self._enter(group, State.DOWN, self._failure_time(group), cause)
-        period = group.periods[-1]
-        if not self.is_lost:
-            period.cause = cause  # surviving members answer only after they have given up on the leader
-        if group.holder and group.holder in answers and not group.interrupted:
-            group.interrupted = True
-            if len(group.periods) == 1 and not self._has_policy and self.silence < self._lease + ALERT_AFTER:
-                # The holder survived, so it served until its lease expired.
-                begin = self._stamp(min(self._now, self._majority_at + self._lease))
-                self._drop_last(name, group)
-                self._enter(group, State.DOWN, max(begin, period.begin), cause)
+        if group.interrupted or not answers:
+            return
+        group.interrupted = bool(group.holder) and group.holder in answers
+        if len(group.periods) == 1 and self.silence < ALERT_AFTER + self._lease:
+            # Surviving members answer only a few seconds after the failure, but they can date it.
+            failed = self._leader_lost_at()
+            if group.interrupted and not self._has_policy:
+                failed = min(self._now, failed + self._lease)  # the holder served until its lease expired
+            self._drop_last(name, group)
+            self._enter(group, State.DOWN, self._stamp(failed), cause)
+
+    def _leader_lost_at(self) -> float:
+        """Return when the members last heard a leader, within the limits that the last status allows."""
+        answers = [(at, one.cluster.silent) for at, one in self._answers.values() if one.cluster.HasField("silent")]
+        lost = min((at - silent.ToNanoseconds() / 1e9 for at, silent in answers), default=self._majority_at + 0.5)
+        return min(max(lost, self._majority_at), self._majority_at + DOUBT)
 
     def _failure_time(self, group: TrackedGroup) -> int:
         """Estimate when a state that is first noticed now began."""

@@ -97,6 +97,16 @@ def test_a_holder_that_survives_serves_until_its_lease_expires() -> None:
     assert observer.totals() == _about(95)
 
 
+def test_a_surviving_member_dates_the_failure_more_exactly_than_the_last_status() -> None:
+    observer = Observer()
+    observer.run(3.5)
+    for silent in (2800, 3300):
+        answer = without_majority("n2")
+        answer.cluster.silent.FromMilliseconds(silent)
+        observer.run(0.5, answer)
+    assert observer.report().interruptions[0].begin / 1e6 == pytest.approx(T0 + 101.2, abs=0.001)
+
+
 @pytest.mark.parametrize("term", [1, 2], ids=["same leader", "no start event"])
 def test_a_manager_that_was_only_cut_off_takes_the_downtime_back(term: int) -> None:
     observer = Observer()
