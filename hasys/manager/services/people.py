@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
 from hasys.api.schema.access import Role
@@ -17,6 +19,7 @@ from hasys.manager.v1 import manager_pb2 as pb
 
 _PAGE = 200
 """Lines of the log in one answer."""
+_USER, _GROUP = "user", "group"
 _GROUPS = 50
 """Of a directory, that are offered for somebody."""
 
@@ -31,14 +34,16 @@ class People:
         self._sign_on = sign_on
 
     async def list(self, request: pb.ListPeopleRequest, asker: Asker) -> pb.ListPeopleResponse:
+        accounts = await self._accounts.people()
+        names = _access_names(accounts)
         people = [
             pb.Person(
                 name=one.name, administrator=one.administrator, locked=one.locked, invited=one.invited,
                 seen=None if one.seen is None else at(one.seen),
                 groups=one.groups,
-                standings=[_standing(cluster, one, asker) for cluster in self._clusters],
+                standings=[_standing(cluster, one, asker, names) for cluster in self._clusters],
             )
-            for one in await self._accounts.people()
+            for one in accounts
         ]  # fmt: skip
         return pb.ListPeopleResponse(people=people, trouble=self._sign_on.trouble)
 
@@ -84,7 +89,7 @@ def _changes(old: Person | None, new: Person) -> Iterator[str]:
         yield f"locked {new.name}" if new.locked else f"unlocked {new.name}"
 
 
-def _standing(cluster: Cluster, person: Person, asker: Asker) -> pb.Standing:
+def _standing(cluster: Cluster, person: Person, asker: Asker, names: Mapping[tuple[str, str], str]) -> pb.Standing:
     """Groups that the asker does not see show nowhere, here neither."""
     his, seen = cluster.rights(person), cluster.rights(asker.known)
     made = pb.Standing(cluster=cluster.id)
@@ -95,11 +100,22 @@ def _standing(cluster: Cluster, person: Person, asker: Asker) -> pb.Standing:
     )
     if his.anywhere == Role.NOBODY:
         free = partial(cluster.picture.free_name, "Access")
-        made.access = free(_label(person.name))
-        made.directory.update({group: free(_label(group)) for group in person.groups[:_GROUPS]})
+        made.access = free(names[_USER, person.name])
+        made.directory.update({group: free(names[_GROUP, group]) for group in person.groups[:_GROUPS]})
     return made
 
 
-def _label(name: str) -> str:
-    """As objects are named: kim.lee@example.com is kim-lee-example-com."""
-    return re.sub(r"[^a-z0-9]+", "-", name.lower())[:50].strip("-") or "person"
+def _access_names(people: Sequence[Person]) -> dict[tuple[str, str], str]:
+    """Propose a name for the Access object of each user and directory group, keyed by kind and name.
+
+    Applying an object replaces the one of the same name, and an administrator may copy several commands before running
+    any. So two subjects must never be offered the same name.
+    """
+    subjects = {(_USER, one.name) for one in people} | {(_GROUP, group) for one in people for group in one.groups}
+    plain = {subject: re.sub(r"[^a-z0-9]+", "-", subject[1].lower())[:50].strip("-") for subject in subjects}
+    uses = Counter(plain.values())
+    names = {}
+    for (kind, name), label in plain.items():
+        digest = hashlib.sha256(f"{kind} {name}".encode("utf-8", "replace")).hexdigest()[:8]
+        names[kind, name] = label if label and name.isascii() and uses[label] == 1 else f"{label or kind}-{digest}"
+    return names

@@ -8,6 +8,7 @@ from typing import cast
 
 import pytest
 
+from hasys.config import LABEL
 from hasys.manager.accounts import Accounts, Person
 from hasys.manager.calls import Asker
 from hasys.manager.clusters import Clusters
@@ -51,16 +52,34 @@ async def test_beside_each_person_stands_what_he_may_do_in_each_cluster(people: 
 async def test_who_has_no_rights_gets_a_name_for_his_object_that_replaces_no_other(
     people: People, picture: Picture
 ) -> None:
-    for name in ("Lee.J@x.kr", "김철수"):
-        await people.put(page.Person(name=name), KIM)
+    await people.put(page.Person(name="Lee.J@x.kr"), KIM)
     assert (await standing(people, "Lee.J@x.kr")).access == "lee-j-x-kr"
-    tell(picture, pb.Access(metadata=pb.Metadata(name="person"), spec=pb.AccessSpec(person="park")))
-    assert (await standing(people, "김철수")).access == "person-2"
+    tell(picture, pb.Access(metadata=pb.Metadata(name="lee-j-x-kr"), spec=pb.AccessSpec(person="park")))
+    assert (await standing(people, "Lee.J@x.kr")).access == "lee-j-x-kr-2"
+
+
+async def test_no_two_users_or_directory_groups_are_offered_the_same_object_name(people: People) -> None:
+    offered = []
+    for name in (
+        "김철수",
+        "이영희",
+        "a김",
+        "a이",
+        "j.lee",
+        "j-lee",
+    ):  # each command is copied before the next user exists
+        await people.put(page.Person(name=name), KIM)
+        offered.append((await standing(people, name)).access)
+    await people._accounts.admit(Member("park", ("park", "운영팀", "개발팀")))
+    park = await standing(people, "park")
+    offered += [park.access, *park.directory.values()]
+    assert len(set(offered)) == len(offered) == 10
+    assert all(LABEL.match(name) for name in offered)
 
 
 async def test_rights_can_be_given_to_everybody_in_a_group_of_his_directory(people: People, picture: Picture) -> None:
-    await people._accounts.admit(Member("park", ("Plant 1", "kim")))
-    assert (await standing(people, "park")).directory == {"Plant 1": "plant-1", "kim": "kim-2"}
+    await people._accounts.admit(Member("park", ("Plant 1", "ops")))
+    assert (await standing(people, "park")).directory == {"Plant 1": "plant-1", "ops": "ops"}
 
 
 async def test_groups_that_the_administrator_does_not_see_are_not_named(people: People, picture: Picture) -> None:
