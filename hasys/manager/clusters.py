@@ -132,14 +132,13 @@ class Cluster:
             self.outages.offset = self._leader = status.cluster.time.ToNanoseconds() / 1e9 - self.heard
         self.outages.see(status, self.heard)
         if status.cluster.quorum:
-            self.picture.see(status)
+            self.picture.see(status, self.outages.changed_at())
         elif self.outages.contact is not Contact.MAJORITY:  # otherwise this member alone is cut off
-            self.picture.see(merge_answers(self.outages.answers()))
+            self.picture.see(merge_answers(self.outages.answers()), self.outages.changed_at())
         self._changed()
 
     async def _follow_objects(self) -> None:
         """An older cluster names the first kind that it does not know: it is asked without."""
-        self.picture.forget_objects()
         kinds = [*WATCHED, *NEWER, RIGHTS]
         while True:
             try:
@@ -152,12 +151,27 @@ class Cluster:
                 self.picture.knows_persons = RIGHTS in kinds
 
     async def _learn(self, kinds: Sequence[str]) -> None:
+        if not self.picture.has_objects and self.outages.contact is Contact.NO_MAJORITY:
+            await self._learn_stored(kinds)
+        first = True
         async for answer in self.client.watch(kinds):
+            if first:
+                self.picture.forget_objects()
+            first = False
             self.picture.knows_persons = RIGHTS in kinds
             events = self.picture.learn(answer.changes)
             self._changed()
             for listener in self._on_events if events else ():
                 await listener(self, events)
+
+    async def _learn_stored(self, kinds: Sequence[str]) -> None:
+        """Read the objects that one member has stored. A watch needs a majority, and without the Access objects a
+        manager that starts during an outage would show the cluster to no user."""
+        lists = [await self.client.list(kind, stale=True) for kind in kinds if kind != "Event"]
+        self.picture.learn(
+            api.Change(type=api.WatchResponse.ADDED, object=one) for found in lists for one in found.objects
+        )
+        self._changed()
 
     async def _again(self, follow: Callable[[], Awaitable[None]]) -> None:
         pause, steady = AGAIN, asyncio.get_running_loop().time
@@ -166,10 +180,11 @@ class Cluster:
             try:
                 await follow()
             except (Unavailable, Unknown, Refused) as error:
-                if str(error) != self.trouble:
-                    log.warning("%s: %s", self.name, error)
-                self.trouble = str(error)
-                self._changed()
+                if self.age is None or self.age > DOUBT:  # else the cluster answers, but has no majority for a watch
+                    if str(error) != self.trouble:
+                        log.warning("%s: %s", self.name, error)
+                    self.trouble = str(error)
+                    self._changed()
             pause = AGAIN if steady() - began > OFTEN else min(OFTEN, pause * 2)
             await asyncio.sleep(pause)
 

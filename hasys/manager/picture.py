@@ -12,9 +12,11 @@ from hasys.api.client.watching import event_place
 from hasys.api.schema.access import Rights, Role, names, rights
 from hasys.api.schema.convert import show_duration
 from hasys.api.schema.kinds import Ref, ref_of, resource
-from hasys.manager.past.words import seen_by
+from hasys.manager.past.words import NODE_REASONS, seen_by
+from hasys.manager.redaction import Redactor
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model import level
+from hasys.model.records import NodeState
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 
@@ -83,6 +85,7 @@ class Picture:
         self.knows_persons = True
         """False: its version knows no rights of persons, everybody may look at everything."""
         self._last_event = (0, 0)
+        self._changed_at: Mapping[str, int] = {}
         self.standing: dict[str, Standing] = {}
         """By group."""
 
@@ -123,8 +126,12 @@ class Picture:
             self._put(news.view)
 
     # ------------------------------------------------------------ what the cluster tells
-    def see(self, status: api.StatusResponse) -> None:
-        """The whole status, which comes each second: most of it is as it was."""
+    def see(self, status: api.StatusResponse, changed_at: Mapping[str, int] | None = None) -> None:
+        """Take the whole status, which arrives each second and is mostly unchanged.
+
+        ``changed_at`` holds the observed times at which groups stopped or began to serve, in microseconds since 1970.
+        """
+        self._changed_at = changed_at or {}
         view = api.ClusterView()
         view.CopyFrom(status.cluster)
         view.ClearField("time")  # each message to a browser has its own
@@ -134,6 +141,8 @@ class Picture:
         for node in status.nodes:
             node.lease.ClearField("remaining")  # always another one; the page of a node asks for it
             node.guard.ClearField("lag")
+            if self._is_unobserved(node):
+                node.ClearField("figures")  # the stream repeats the last ones that the node sent
             if self._nodes.get(node.name, (0, None))[1] != node:
                 self._nodes[node.name] = (self._next(), node)
         self._forget(self._nodes, {node.name for node in status.nodes})
@@ -168,6 +177,10 @@ class Picture:
             self._put(self._groups[name][1].view)
         return events
 
+    @property
+    def has_objects(self) -> bool:
+        return bool(self._objects)
+
     def forget_objects(self) -> None:
         """The watch begins anew, and tells what there is."""
         self._objects.clear()
@@ -187,6 +200,8 @@ class Picture:
             made.labels.update(stored.group.metadata.labels)
             made.cause = stored.group.status.assignment.cause
             made.version = stored.group.status.resources_version
+        if (since := self._since(view, stored)) is not None:
+            made.since.FromMicroseconds(since)
         for step in view.resources:
             found = self._objects.get(Ref(step.kind, view.name, step.name))
             if found is None:
@@ -195,11 +210,29 @@ class Picture:
                 made.addresses.append(found.virtual_ip.spec.address.partition("/")[0])
             one = resource(found)
             for node, copy in one.status.copies.items() if one is not None else ():
-                made.replication[f"{step.name}/{node}"] = copy.state
+                made.replication[f"{step.name}/{node}"] = self._replica_state(node, copy.state, step)
             for known in step.copies:  # of directories the writer knows more than each of them
                 age = f", {show_duration(known.age)} old" if known.age.seconds else ""
                 made.replication[f"{step.name}/{known.node}"] = f"{known.state}{age}"
         return made
+
+    def _is_unobserved(self, node: api.NodeView) -> bool:
+        """Return whether the node's last reports may be outdated: it is lost, or no leader receives its reports."""
+        cluster = self._view[1]
+        return node.state == NodeState.LOST or (cluster.voters > 0 and not cluster.quorum)
+
+    def _replica_state(self, name: str, reported: str, resource_view: api.ResourceView) -> str:
+        """Return the state of a node's replica. The store keeps the last report, however old it is."""
+        node = self._nodes[name][1] if name in self._nodes else api.NodeView()
+        deposed = reported == "Primary" and name != resource_view.node and node.state == NodeState.NOT_READY
+        return "Unknown" if deposed or self._is_unobserved(node) else reported
+
+    def _since(self, view: api.GroupView, stored: objects.Object | None) -> int | None:
+        """Return when the group stopped serving, or began to serve without a majority. None means not applicable."""
+        known = [self._changed_at[view.name]] if view.name in self._changed_at else []
+        if not view.active and stored is not None and stored.group.status.phase not in ("Running", "Degraded"):
+            known.append(stored.group.status.phase_since.ToMicroseconds())
+        return min(filter(None, known), default=None)
 
     def _forget(self, parts: dict[str, tuple[int, _Part]], known: set[str]) -> None:
         for name in parts.keys() - known:
@@ -248,12 +281,13 @@ class Picture:
             made.view.CopyFrom(self._view[1])
             told.view = self._view[0]
         seen = {name: part for name, part in self._groups.items() if sees(part[1])}
-        made.nodes.extend(_differing(self._nodes, told.nodes, made.gone_nodes))
+        redactor = Redactor(self.groups() if len(seen) < len(self._groups) else (), sees)
+        made.nodes.extend(map(redactor.node, _differing(self._nodes, told.nodes, made.gone_nodes)))
         made.groups.extend(_differing(seen, told.groups, made.gone_groups))
         new = [event for number, event in self._events if number > told.event]
         for event in new if told.event else new[-FIRST_EVENTS:]:
             if _is_about(event, seen) or sees(pb.GroupNews()):
-                made.events.append(event)
+                made.events.append(redactor.event(event))
         told.event = told.revision = self.revision
         return made
 
@@ -271,4 +305,4 @@ def _differing(parts: Mapping[str, tuple[int, _Part]], told: dict[str, int], gon
 def _is_about(event: objects.Event, seen: dict[str, tuple[int, pb.GroupNews]]) -> bool:
     """For somebody who sees these groups, and not all."""
     group = seen_by(event)
-    return not group or group in seen
+    return group in seen if group else event.reason in NODE_REASONS

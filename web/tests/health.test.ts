@@ -18,6 +18,10 @@ test('a group is as its worst fact says', () => {
   expect(groupCondition(group({ phase: 'Stopped', stopped: true }))).toBe('stopped')
 })
 
+test('a group that serves without a majority is not shown as down', () => {
+  expect(groupCondition(group({ phase: 'Degraded', redundant: false, heldBy: 'n2' }))).toBe('alone')
+})
+
 test('a group that waits for people does not survive by itself', () => {
   expect(survives(group({}))).toBe(true)
   expect(survives(group({ paused: true }))).toBe(false)

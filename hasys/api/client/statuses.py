@@ -40,6 +40,6 @@ class Whole:
         kept = api.NodeView()
         kept.CopyFrom(node)
         last = self._nodes.get(node.name)
-        if last is not None and last.HasField("figures") and not node.HasField("figures"):
+        if last is not None and last.HasField("figures") and not node.HasField("figures") and node.state != "Lost":
             kept.figures.CopyFrom(last.figures)
         self._nodes[node.name] = kept

@@ -24,7 +24,15 @@ _HUMP = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
 _NAME_GROUPS = ("NodeRebooting", "NodeNotRebooted", "ObjectChanged")
-"""Reasons of events about nodes and the cluster whose texts may name a group."""
+"""Reasons of events about nodes and the cluster that the index marks as restricted. Stored events keep that mark."""
+NODE_REASONS = (
+    "NodeReady", "NodeNotReady", "NodeLost", "NodeStopped", "NodeDrained", "NodeUndrained", "InterfaceLost",
+    "InterfaceBack", "NetworkLost", "NetworkBack", "PacketsLost", "PacketsPass", "FenceStarted", "FenceConfirmed",
+    "FenceFailed", "FenceCleared", "NodeFenced", "ClusterCreated", "SiteMoved", "LevelRaised", "MembersChanged",
+    "CertificateEnds", "CertificateRenewed",
+)  # fmt: skip
+"""The events about a node or the cluster that every user of the cluster sees. All others can describe groups, for
+example the result of a drain, and are shown only to users who see all groups."""
 
 
 @dataclass(frozen=True, slots=True)

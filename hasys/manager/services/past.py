@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime, tzinfo
 from functools import partial
 
@@ -15,12 +16,13 @@ from hasys.manager.clusters import Cluster, Clusters
 from hasys.manager.live import Sees
 from hasys.manager.outages.log import OutageLog
 from hasys.manager.past.asked import read
-from hasys.manager.past.events import ALWAYS, Events, Span
-from hasys.manager.past.history import History, moves_of, of_group
+from hasys.manager.past.events import ALWAYS, Events, Kept, Span
+from hasys.manager.past.history import History, moves_of, of_group, reasons
 from hasys.manager.past.keeping import Keeping
 from hasys.manager.past.sheets import TYPES, sheet
 from hasys.manager.past.shown import availability, move, stamp
-from hasys.manager.past.words import Wanted, Word, mark
+from hasys.manager.past.words import NODE_REASONS, Wanted, Word, mark
+from hasys.manager.redaction import Redactor
 from hasys.manager.telling.advice import advice
 from hasys.manager.telling.rules import check_zone, zone
 from hasys.manager.v1 import manager_pb2 as pb
@@ -69,7 +71,7 @@ class Past:
         wanted, span = self._asked(request, asker)
         limit = min(request.limit or USUAL, MOST)
         page = Span(span.begin, min(span.end, _cursor(request.after)))
-        found = await self._events.find(wanted, page, limit + 1)
+        found = self._redacted(await self._events.find(wanted, page, limit + 1), asker)
         response = pb.EventsResponse(after=str(found[limit - 1].id) if len(found) > limit else "")
         belonging = moves_of(found[:limit])
         for one in found[:limit]:
@@ -104,7 +106,7 @@ class Past:
             raise Invalid((), f"format: give {', '.join(TYPES)}")
         place = _place(request.time_zone)
         wanted, span = self._asked(request.search, asker)
-        found = await self._events.find(wanted, span, EXPORTED)
+        found = self._redacted(await self._events.find(wanted, span, EXPORTED), asker)
         data = await asyncio.to_thread(sheet, request.format, found, self._named, place, request.language)
         day = datetime.fromtimestamp(self._accounts.now(), place)
         return pb.File(name=f"hasys-{day:%Y-%m-%d}.{request.format}", type=TYPES[request.format], data=data)
@@ -167,10 +169,21 @@ class Past:
     def _limits(self, asker: Asker) -> list[tuple[Word, ...]]:
         """Nothing for somebody who sees every group."""
         sees = self._sees(asker)
-        parts = [self._seen(cluster, sees) for cluster in self._clusters]
-        if all(whole for whole, _ in parts):
+        parts = {cluster.id: self._seen(cluster, sees) for cluster in self._clusters}
+        if all(whole for whole, _ in parts.values()):
             return []
-        return [tuple(word for _, words in parts for word in words) or (Word(mark("seen", "")),)]  # which no event has
+        visible = tuple(word for _, words in parts.values() for word in words)
+        about_no_group = {word for cluster in parts for word in of_group(cluster, "")}
+        own = tuple(word for word in visible if word not in about_no_group)
+        return [visible or (Word(mark("seen", "")),), (*own, *reasons(NODE_REASONS))]  # no event has an empty mark
+
+    def _redacted(self, found: Sequence[Kept], asker: Asker) -> list[Kept]:
+        sees = self._sees(asker)
+        redactors = {one.id: Redactor(one.picture.groups(), partial(sees, one)) for one in self._clusters}
+        return [
+            replace(one, event=redactors[one.cluster].event(one.event)) if one.cluster in redactors else one
+            for one in found
+        ]
 
     def _seen(self, cluster: Cluster, sees: Sees) -> tuple[bool, list[Word]]:
         """Whether somebody sees all of a cluster, and what stands for what he sees."""

@@ -1579,6 +1579,7 @@ class GroupNews(_message.Message):
     VERSION_FIELD_NUMBER: _builtins.int
     REPLICATION_FIELD_NUMBER: _builtins.int
     ACKNOWLEDGED_FIELD_NUMBER: _builtins.int
+    SINCE_FIELD_NUMBER: _builtins.int
     cause: _builtins.str
     """why it is where it is"""
     version: _builtins.int
@@ -1597,6 +1598,10 @@ class GroupNews(_message.Message):
     def acknowledged(self) -> Global___Acknowledgement:
         """of what is wrong with it now; absent: nobody has seen to it"""
 
+    @_builtins.property
+    def since(self) -> _timestamp_pb2.Timestamp:
+        """when it stopped serving, or began to serve without a majority; absent: see view.since"""
+
     def __init__(
         self,
         *,
@@ -1607,10 +1612,11 @@ class GroupNews(_message.Message):
         version: _builtins.int = ...,
         replication: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         acknowledged: Global___Acknowledgement | None = ...,
+        since: _timestamp_pb2.Timestamp | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "view", b"view"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "since", b"since", "view", b"view"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "addresses", b"addresses", "cause", b"cause", "labels", b"labels", "replication", b"replication", "version", b"version", "view", b"view"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "addresses", b"addresses", "cause", b"cause", "labels", b"labels", "replication", b"replication", "since", b"since", "version", b"version", "view", b"view"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -110,6 +110,21 @@ async def test_people_see_events_of_their_groups_and_of_no_group(filled: Databas
     assert {one["group"] for one in json.loads(exported.data)} == {"db", ""}
 
 
+async def test_events_about_a_node_do_not_reveal_the_name_of_another_group(database: Database) -> None:
+    events = [
+        event(1, "NodeDrained", 1, cause="patching db"),
+        event(2, "OperationFailed", 2, cause="db stays on n1, no other node can take it"),
+        event(3, "NodeWentDown", 3, cause="it lost power while it held removed-group (epoch 3)"),
+        event(4, "OperationSucceeded", 4, group="web", cause="web runs on n2"),
+    ]
+    await Events(database).add("a", events)
+    service = past(database, lambda group: group.view.name == "web")
+    found = await service.events(pb.EventsRequest(), ASKER)
+    assert [one.event.message for one in found.events] == ["web: web runs on n2", "n1: patching (hidden)"]
+    assert b"db" not in (await service.export(pb.ExportRequest(format="csv"), ASKER)).data
+    assert numbers(await past(database).events(pb.EventsRequest(text="db"), ASKER)) == "2 1"
+
+
 async def test_who_changed_whose_rights_is_for_those_who_see_all_groups(database: Database) -> None:
     about = objects.Key(kind="Access", name="kim")
     changed = event(2, "ObjectChanged", 10, about=about, cause="spec.groups: web -> web, db")

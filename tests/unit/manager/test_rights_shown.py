@@ -47,7 +47,7 @@ def test_while_a_cluster_is_upgraded_everybody_looks_at_everything(picture: Pict
 def test_events_of_no_group_are_for_those_who_see_all_but_what_happens_to_nodes(picture: Picture) -> None:
     for number, kind in enumerate(("Access", "Node", "Group"), 1):
         about = pb.Key(kind=kind, name="db")
-        tell(picture, pb.Event(metadata=pb.Metadata(name=f"e{number}"), regarding=about))
+        tell(picture, pb.Event(metadata=pb.Metadata(name=f"e{number}"), regarding=about, reason="NodeLost"))
 
     def seen(person: str) -> list[str]:
         rights = picture.rights(person)

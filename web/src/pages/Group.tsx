@@ -151,7 +151,8 @@ function isAbout(event: Event, group: string): boolean {
 function Sentence({ news, view, silent }: { news: GroupNews; view: GroupView; silent: boolean }) {
   const { t, said, time } = useWords()
   const reasons = useReasons()
-  const when = time(view.since)
+  // `view.since` is the time of the assignment, which says nothing about when the group stopped.
+  const when = time(news.since ?? (view.active ? view.since : undefined))
   const serving = view.seats.filter((seat) => view.nodes[seat.node] === 'Active').length
   const where = view.seats.length
     ? t('group.serving', { group: view.name, count: serving, all: view.seats.length })
@@ -160,7 +161,7 @@ function Sentence({ news, view, silent }: { news: GroupNews; view: GroupView; si
       : when
         ? t('group.nowhere', { group: view.name, time: when })
         : t('offer.runsNot', { group: view.name })
-  const why = view.active ? news.cause : view.reason
+  const why = view.active && !view.heldBy ? news.cause : view.reason
   const next = silent ? '' : view.active ? (survives(view) ? reasons.survived(view) : reasons.why(view)) : ''
   return (
     <p style={{ fontSize: '1.0625rem', maxWidth: '75ch' }} aria-live="polite">

@@ -218,7 +218,9 @@ function useColumns(many: boolean, business: boolean, narrow: boolean): Column<G
           row.view.active ? (
             <>
               <Link href={toNode(row.cluster.id, row.view.active)}>{row.view.active}</Link>{' '}
-              <span className="quiet small wide">{t('overview.since', { time: time(row.view.since) })}</span>
+              <span className="quiet small wide">
+                {t('overview.since', { time: time(row.news.since ?? row.view.since) })}
+              </span>
             </>
           ) : (
             <span className="quiet">{t('overview.nobody')}</span>

@@ -15,9 +15,16 @@ export function NoMajority({ cluster, group }: { cluster: Cluster; group?: strin
   const elsewhere = nodes.find((node) => node.state !== 'Lost' && node.site !== home)
   const missing = nodes.filter((node) => node.state === 'Lost').map((node) => node.name)
   const left = nodes.find((node) => node.state !== 'Lost' && node.role !== 'Witness')
+  const held = [...cluster.groups.values()].flatMap(({ view }) => (view?.heldBy ? [view] : []))
+  const serves = held.some((view) => view.name === group)
   return (
     <Alert color="red" title={t('majority.title')}>
-      <p>{t(cluster.view.policy ? 'majority.holds' : 'majority.stops')}</p>
+      <p>{t(cluster.view.policy || held.length ? 'majority.holds' : 'majority.stops')}</p>
+      {held.length > 0 && (
+        <p>
+          {t('majority.serving', { names: held.map((view) => `${view.name} (${view.heldBy})`).join(', ') })}
+        </p>
+      )}
       <p>
         <b>{t('majority.start', { names: missing.join(', ') || said('Unknown') })}</b>
       </p>
@@ -30,7 +37,7 @@ export function NoMajority({ cluster, group }: { cluster: Cluster; group?: strin
           <Typed text="hasys site recover" />
         </>
       )}
-      {!elsewhere && group && left && (
+      {!elsewhere && group && left && !serves && (
         <>
           <p style={{ marginTop: 8 }}>{t('majority.word', { group, node: left.name })}</p>
           <Typed text={`hasys failover ${group} --force --to ${left.name}`} />

@@ -14,7 +14,7 @@ import { Spark } from './Spark'
 export function NodeCard({ cluster, name, group }: { cluster: Cluster; name: string; group: GroupNews }) {
   const { t, said } = useWords()
   const node = cluster.nodes.get(name)
-  const role = group.view?.nodes[name] ?? ''
+  const role = group.view?.heldBy === name ? 'Active' : (group.view?.nodes[name] ?? '')
   const hindered = group.view?.hindered[name]
   const copies = Object.entries(group.replication).filter(([key]) => key.endsWith(`/${name}`))
   return (

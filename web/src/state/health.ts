@@ -23,6 +23,7 @@ export const isTrouble = (condition: Condition) =>
 
 /** Of a group of a cluster that is heard. */
 export function groupCondition(group: GroupView): Condition {
+  if (group.heldBy) return 'alone' // it serves without a majority, so nothing would fail over
   if (group.stopped) return 'stopped'
   if (group.phase === 'FailingOver' || group.phase === 'Starting' || group.phase === 'Stopping')
     return 'moving'

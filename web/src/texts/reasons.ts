@@ -10,6 +10,7 @@ export function useReasons() {
     return {
       /** Why the loss of its node would not be survived. */
       why(view: GroupView): string {
+        if (view.heldBy) return t('reason.noMajority')
         if (view.stopped) return said(view.reason) || t('reason.stopped')
         if (view.paused) return t('reason.paused')
         if (view.failoverMode === 'Manual') return t('reason.manual')
