@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import os
 import stat as modes
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TypeAlias
 
@@ -109,6 +109,22 @@ class Bulk:
                 os.close(file)
         return found
 
+    def unmarked(self, directory: Node, names: Iterable[bytes]) -> Collection[bytes]:
+        """See :meth:`hasys.replication.port.Objects.unmarked`."""
+        fd, unmarked = self._tree.open(directory), set()
+        for name in names:
+            at = b"/proc/self/fd/%d/%s" % (fd, name)
+            try:
+                stat = os.stat(name, dir_fd=fd, follow_symlinks=False)
+            except FileNotFoundError:
+                continue
+            if _mark(at, follow=False)[16:] == self._tree.seal(stat.st_ino):
+                continue
+            # A worker that dies between creating an object and marking it leaves an empty one.
+            if os.listdir(at) if stat.st_mode >> 12 == DIRECTORY else stat.st_size:
+                unmarked.add(name)
+        return unmarked
+
     def expect(self, directory: Node, names: Iterable[bytes]) -> None:
         """See :meth:`hasys.replication.port.Objects.expect`."""
         at = self._tree.open(directory)
@@ -148,13 +164,14 @@ class Bulk:
         except FileExistsError:
             return False
         try:
+            stat = os.fstat(fd)
+            os.setxattr(fd, MARK, present.id + self._tree.seal(stat.st_ino))  # unmarked data would count as foreign
             if data.lstrip(b"\0"):
                 rest = memoryview(data)
                 while rest:
                     rest = rest[os.write(fd, rest) :]
             elif data:
                 os.ftruncate(fd, len(data))
-            stat = os.fstat(fd)
             if (stat.st_uid, stat.st_gid) != (a.uid, a.gid):
                 os.fchown(fd, a.uid or 0, a.gid or 0)
             for tag, _ in tags_of(fd):  # what the directory gives to all
@@ -163,7 +180,6 @@ class Bulk:
                 kernel.set_tag(fd, tag, value)
             if stat.st_mode != present.mode or present.tags:
                 os.fchmod(fd, modes.S_IMODE(present.mode))
-            os.setxattr(fd, MARK, present.id + self._tree.seal(stat.st_ino))
             os.utime(fd, ns=(a.mtime or 0, a.mtime or 0))
         except OSError:
             os.unlink(name, dir_fd=directory)
@@ -189,12 +205,7 @@ class Bulk:
         """As :meth:`.tree.Tree.identify` says, which is asked when the mark alone does not tell. ``known``: of what has
         none."""
         tree, follow = self._tree, isinstance(at, int)
-        try:
-            mark = os.getxattr(at, MARK, follow_symlinks=follow)
-        except OSError as error:
-            if error.errno != errno.ENODATA:
-                raise
-            mark = b""
+        mark = _mark(at, follow)
         id, seal = mark[:16], tree.seal(stat.st_ino)
         if mark[16:] != seal and stat.st_ino not in tree.nodes:
             id = known if len(known) == 16 else found(os.urandom(11))
@@ -206,6 +217,16 @@ class Bulk:
         id = tree.identify(node)
         tree.drop(node)
         return id
+
+
+def _mark(at: int | bytes, follow: bool) -> bytes:
+    """Return the extended attribute that holds an object's id, or nothing if the object has none."""
+    try:
+        return os.getxattr(at, MARK, follow_symlinks=follow)
+    except OSError as error:
+        if error.errno != errno.ENODATA:
+            raise
+        return b""
 
 
 def _digest(stat: os.stat_result, fd: int, size: int) -> bytes:

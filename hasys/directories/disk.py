@@ -86,7 +86,7 @@ class Disk:
     def place(self, id: Id) -> Place | None:
         """See the port."""
         node = self._node(id)
-        if node.parent is None and node.name == b"" and node is not self.tree.root:
+        if node.parent is None and node.name == b"" and node is not self.tree.root and id != ASIDE:
             self.tree.search(node)
         if node.parent is None or node.name is None:
             return None
@@ -126,6 +126,16 @@ class Disk:
                 entry.digest = states.digest(self.present(entry.id))
                 self.forget(entry.id)
         return entries
+
+    def unmarked(self, directory: Id, names: Iterable[bytes]) -> Collection[bytes]:
+        """See the port."""
+        parent = self._node(directory)
+        with self._trying():
+            return self._bulk.unmarked(parent, names)
+
+    def is_empty(self) -> bool:
+        """See the port."""
+        return not self.names(self.tree.identify(self.tree.root)) and not self.names(ASIDE)
 
     def _entry(self, name: bytes, node: Node, stat: os.stat_result) -> Entry:
         links = 1 if node.kind == DIRECTORY else stat.st_nlink
@@ -320,6 +330,13 @@ class Disk:
         """See the port."""
         self._writeback.sync_one(self._node(id), data_only, then)
 
+    def sync_now(self, id: Id) -> None:
+        """See the port."""
+        node = self._node(id)
+        with self._trying():
+            for each in (node, node.parent or self.tree.root):
+                os.fsync(self.tree.open(each))
+
     # ---- aside ----
 
     def discard(self, names: Iterable[bytes]) -> Collection[bytes]:
@@ -328,7 +345,17 @@ class Disk:
 
     def clear_aside(self, keep: str, places: Mapping[bytes, bytes]) -> Sequence[str]:
         """See the port."""
-        return self._aside.clear(keep, places)
+        with self._trying():
+            return self._aside.clear(keep, places)
+
+    def prepare_to_keep(self) -> None:
+        """Make sure that :meth:`clear_aside` needs no free space. Raises :class:`Cannot`."""
+        with self._trying():
+            self._aside.reserve()
+
+    def is_kept(self, directory: str) -> bool:
+        """See the port."""
+        return self._aside.is_kept(directory)
 
     # ---- helpers ----
 

@@ -70,6 +70,8 @@ class Forest:
 
     def names(self, directory: Id, folders: bool = False) -> Sequence[bytes]:
         """See the port."""
+        if directory == ASIDE:
+            return [name for disk in self._disks for name in disk.names(ASIDE, folders)]
         if directory == ROOT:
             return [name for id, (name, _) in self._roots.items() if id not in self._hidden]
         return self._of(directory).names(directory, folders)
@@ -92,6 +94,14 @@ class Forest:
             for id, (name, disk) in self._roots.items()
             if id not in self._hidden and name in wanted
         ]
+
+    def unmarked(self, directory: Id, names: Iterable[bytes]) -> Collection[bytes]:
+        """See the port."""
+        return () if directory == ROOT else self._of(directory).unmarked(directory, names)
+
+    def is_empty(self) -> bool:
+        """See the port."""
+        return all(disk.is_empty() for disk in self._disks)
 
     def present(self, id: Id) -> Present:
         """See the port."""
@@ -159,11 +169,18 @@ class Forest:
         """See the port. Each folder begins with the name of its directory."""
         below = {name: place.partition(b"/")[2] for name, place in places.items()}
         names = [os.fsdecode(name) for name, _ in self._roots.values()]
+        for disk in self._disks if keep else ():
+            disk.prepare_to_keep()  # no directory is moved unless all of them can be
         return [
             f"{name}/{folder}"
             for name, disk in zip(names, self._disks, strict=True)
             for folder in disk.clear_aside(keep, below)
         ]
+
+    def is_kept(self, directory: str) -> bool:
+        """See the port."""
+        name, _, below = directory.partition("/")
+        return self._roots[root_id(name)][1].is_kept(below)
 
     # ---- to the disk ----
 
@@ -182,6 +199,10 @@ class Forest:
     def sync_one(self, id: Id, data_only: bool, then: Callable[[str], None]) -> None:
         """See the port."""
         self._of(id).sync_one(id, data_only, then)
+
+    def sync_now(self, id: Id) -> None:
+        """See the port."""
+        self._of(id).sync_now(id)
 
     # ---- which disk ----
 

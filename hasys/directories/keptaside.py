@@ -7,7 +7,6 @@ import errno
 import os
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from shutil import rmtree
 
 from hasys.directories import kernel
 from hasys.directories.tree import DIRECTORY, HIDDEN, Node, Tree
@@ -16,6 +15,9 @@ from hasys.replication.changes import ASIDE
 
 _GONE = "gone"
 """How the names of what is to be deleted begin."""
+_SPARE = "spare"
+"""An empty directory that replaces ``aside`` when its contents are kept. A full disk has no room to create one."""
+_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
 
 
 class Aside:
@@ -45,20 +47,24 @@ class Aside:
 
     def clear(self, keep: str, places: Mapping[bytes, bytes]) -> Sequence[str]:
         """See :class:`hasys.replication.port.Objects`."""
-        hidden = kernel.open_beneath(_fd(self._tree.root), HIDDEN, os.O_RDONLY | os.O_DIRECTORY)
-        name, kept = f"{'kept' if keep else _GONE}-{keep}-{os.urandom(4).hex()}", list[str]()
+        aside, kept = self._tree.ids[ASIDE], list[str]()
+        if not os.listdir(_fd(aside)):
+            return kept
+        if keep:
+            self.reserve()
+        self._tree.detach(aside)
+        name = f"{'kept' if keep else _GONE}-{keep}-{os.urandom(4).hex()}"
+        hidden = kernel.open_beneath(_fd(self._tree.root), HIDDEN, _DIRECTORY)
         try:
-            try:
-                os.rmdir("aside", dir_fd=hidden)
-            except OSError as error:
-                if error.errno != errno.ENOTEMPTY:
-                    raise
-                os.rename("aside", name, src_dir_fd=hidden, dst_dir_fd=hidden)
-                if keep:
-                    kept = restore(hidden, name, places)
+            os.rename("aside", name, src_dir_fd=hidden, dst_dir_fd=hidden)
+            with suppress(FileNotFoundError):
+                os.rename(_SPARE, "aside", src_dir_fd=hidden, dst_dir_fd=hidden)
+            if keep:
+                kept = restore(hidden, name, places)
+                os.fsync(hidden)  # the quarantine is about to refer to this name
         finally:
             os.close(hidden)
-        self._tree.let(self._tree.ids.pop(ASIDE))
+        self._tree.let(aside)
         try:
             self._open()
         except OSError as error:
@@ -69,14 +75,25 @@ class Aside:
         self._clean()
         return kept
 
+    def reserve(self) -> None:
+        """Create the spare directory if it is missing. Raises ``OSError``."""
+        with suppress(FileExistsError):
+            os.mkdir(self._path(_SPARE), 0o700)
+
+    def is_kept(self, directory: str) -> bool:
+        """See :class:`hasys.replication.port.Objects`."""
+        return os.path.isdir(self._path(os.path.basename(directory)))
+
     def _clean(self) -> None:
         """Delete what no join needs any more, also what an earlier process left."""
         if gone := self._gone():
             self._threads.work(lambda: self._delete(gone), lambda _: None)
 
     def _gone(self) -> Sequence[str]:
-        hidden = f"/proc/self/fd/{_fd(self._tree.root)}/{HIDDEN.decode()}"
-        return [f"{hidden}/{name}" for name in os.listdir(hidden) if name.startswith(_GONE)]
+        return [self._path(name) for name in os.listdir(self._path("")) if name.startswith(_GONE)]
+
+    def _path(self, name: str) -> str:
+        return f"/proc/self/fd/{_fd(self._tree.root)}/{HIDDEN.decode()}/{name}"
 
     @staticmethod
     def _delete(paths: Sequence[str]) -> bool:
@@ -84,7 +101,8 @@ class Aside:
             with suppress(OSError):
                 os.unlink(path)
                 continue
-            rmtree(path, ignore_errors=True)
+            with suppress(OSError):
+                remove_tree(path)
         return True
 
     def _open(self) -> None:
@@ -92,6 +110,8 @@ class Aside:
         for name in (HIDDEN, HIDDEN + b"/aside"):
             with suppress(FileExistsError):
                 os.mkdir(name, 0o700, dir_fd=root)
+        with suppress(OSError):  # it is tried again when it is needed
+            self.reserve()
         fd = kernel.open_beneath(root, HIDDEN + b"/aside", os.O_RDONLY | os.O_DIRECTORY)
         node = Node(os.fstat(fd).st_ino, DIRECTORY, None, b"", None)
         node.file, node.id, node.uses = fd, ASIDE, 1
@@ -105,10 +125,60 @@ def restore(hidden: int, folder: str, places: Mapping[bytes, bytes]) -> list[str
     for name, place in places.items():
         to = os.path.join(below, place)
         with suppress(OSError):
-            os.makedirs(os.path.dirname(to), 0o700, exist_ok=True)
+            _make_parents(below, place)
             if not os.path.lexists(to):
                 os.rename(os.path.join(below, name), to)
     return [f"{HIDDEN.decode()}/{folder}"]
+
+
+def _make_parents(top: bytes, path: bytes) -> None:
+    """Create the directories that lead to ``path``. Raises ``OSError`` instead of following a kept symbolic link."""
+    for name in path.split(b"/")[:-1]:
+        top = os.path.join(top, name)
+        with suppress(FileExistsError):
+            os.mkdir(top, 0o700)
+        if os.path.islink(top):
+            raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
+
+
+def remove_tree(path: str) -> None:
+    """Delete a directory of any depth, with one descriptor and without recursion. Raises ``OSError``.
+
+    Symbolic links are not followed, and other file systems are not entered.
+    """
+    fd = os.open(path, _DIRECTORY | os.O_NOFOLLOW)
+    try:
+        names = os.listdir(fd)
+        parents: list[tuple[int, str, list[str]]] = []  # the inode, the entry that was entered, and the entries left
+        while names or parents:
+            if names:
+                name = names.pop()
+                if (child := _unlink_or_open(fd, name)) is not None:
+                    above, fd = fd, child
+                    parents.append((os.fstat(above).st_ino, name, names))
+                    os.close(above)
+                    names = os.listdir(fd)
+                continue
+            inode, name, names = parents.pop()
+            below, fd = fd, os.open("..", _DIRECTORY, dir_fd=fd)
+            os.close(below)
+            if os.fstat(fd).st_ino != inode:
+                raise OSError(errno.ESTALE, "the directory was moved while it was being deleted")
+            with suppress(OSError):
+                os.rmdir(name, dir_fd=fd)
+    finally:
+        os.close(fd)
+    os.rmdir(path)
+
+
+def _unlink_or_open(directory: int, name: str) -> int | None:
+    """Delete a file, or open a subdirectory. Errors are ignored, so that the other entries still free their space."""
+    with suppress(OSError):
+        try:
+            os.unlink(name, dir_fd=directory)
+        except IsADirectoryError:
+            return kernel.open_beneath(directory, os.fsencode(name), _DIRECTORY)
+    return None
 
 
 def _fd(node: Node) -> int:

@@ -232,6 +232,26 @@ class Tree:
             node.parent, node.name = to, new
         self.let(parent)
 
+    def detach(self, top: Node) -> None:
+        """Treat every known name below a directory as removed, because the directory is about to leave the tree.
+
+        Objects that are still in use stay open. Their inode numbers therefore cannot be reused for other objects when
+        the directory is deleted, which another process may do at any time.
+        """
+        children: dict[Node, list[tuple[Node, Node, bytes]]] = {}
+        for node in self.nodes.values():
+            for parent, name in self._names.get(node) or ((node.parent, node.name),):
+                if parent is not None and name is not None:
+                    children.setdefault(parent, []).append((node, parent, name))
+        below = list(children.get(top, ()))
+        for node, _, _ in below:  # the list grows while it is read
+            below.extend(children.get(node, ()))
+        for node, parent, name in reversed(below):
+            if self.nodes.get(node.inode) is node:
+                links = os.fstat(self.open(node)).st_nlink
+                self.unnamed(node, parent, name, node.kind == DIRECTORY or links == 1)
+                self.drop(node)
+
     # ---- who needs it ----
 
     def let(self, node: Node) -> None:

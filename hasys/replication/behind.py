@@ -160,7 +160,12 @@ class Behind:
         if error:
             return self._failed(error)
         self._found.clear()
-        if kept := self._joined.finish(self._copy.keeper.notes.line):
+        try:
+            kept = self._joined.finish(self._copy.keeper.notes.line)
+        except Cannot as e:
+            self.trouble = str(e)
+            return None
+        if kept:
             self._kept(kept)
         self._joined = None
         self._copy.lists.clear(lambda: None)

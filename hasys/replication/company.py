@@ -62,6 +62,8 @@ class Company:
         self._tired = Tired(limits.pause)
         self._why: dict[str, str] = {}
         """Why a copy got out of step, until it takes part again."""
+        self._differences: dict[str, dict[Record, None]] = {}
+        """What comparisons have found, by node, until a resync has repaired it. A checkpoint does not clear it."""
 
     # ---- links ----
 
@@ -81,6 +83,8 @@ class Company:
             del self.peers[node]
             if peer.join is not None:
                 peer.join.close()
+            if isinstance(peer.join, Look):
+                self._remember(peer, peer.join)
             if peer.rounds is not None:
                 peer.rounds.lost()
             if peer.state >= State.JOINING:  # a link alone is no sign of life
@@ -159,6 +163,7 @@ class Company:
                 self.checkpoints.good(peer.node, name)
                 if peer.state == State.LAST and name == peer.last:
                     peer.state = State.READY
+                    self._differences.pop(peer.node, None)
                     self._afar.name(peer)
                     self.decide()
             case said.Unable():
@@ -196,7 +201,13 @@ class Company:
         self._admit(peer)
 
     def _differ(self, peer: Peer) -> tuple[Mark | None, list[Record]]:
-        return peer.differs(self._copy.lists)
+        common, records = peer.differs(self._copy.lists)
+        return common, [*records, *self._differences.get(peer.node, ())] if common else []
+
+    def _remember(self, peer: Peer, look: Look) -> None:
+        """Remember what a comparison has found. A replica of an earlier release does not record that itself."""
+        if look.found:
+            self._differences.setdefault(peer.node, {}).update(look.found)
 
     def _admit(self, peer: Peer) -> None:
         """Let it take part: as a member, if it is whole and equal, else by a join, which needs that it is no member."""
@@ -297,6 +308,7 @@ class Company:
         look.close()
         if not look.found:
             return self._told(f"the copy on {peer.node} {SAME}")
+        self._remember(peer, look)
         self.checkpoints.listed = True
         count = len(look.found)
         lose = partial(self._lose, peer, f"it differs in {count} place{'s' if count > 1 else ''}")

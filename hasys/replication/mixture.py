@@ -1,18 +1,26 @@
 """A copy during its join: a mixture of its own state and the writer's.
 
-What has a name that belongs to something else is put aside, and taken from there when its place comes up. A copy that
-went another way keeps all that would be overwritten: no file that the join did not make itself is written to.
+What has a name that belongs to something else is put aside, and taken from there when its place comes up.
+
+A resync deletes or overwrites an object only if the write-intent log explains the difference: then the writer has
+superseded that version, or never acknowledged it. Every other version is kept for the operator:
+
+* all of them, if the replica has diverged from the writer or shares no log with it;
+* disputed files, and the entries of disputed directories (:mod:`.disputes`);
+* objects without an id, because replication did not create them.
+
+A kept file is never written to. It is moved aside, and the writer sends its own version as a new file.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 from itertools import islice
-from stat import S_ISDIR
+from stat import S_ISDIR, S_ISREG
 
 from hasys.replication import states
 from hasys.replication.changes import (
@@ -42,6 +50,8 @@ DISCARDED = 1000
 """Names in ASIDE that are deleted at once."""
 OWN = "own"
 """In place of a line: these files were never a part of any copy."""
+DEEPEST_PATH = 256
+"""A kept object gets its original path back only if that path has at most this many components."""
 
 
 class Found:
@@ -76,6 +86,11 @@ class Found:
         if id in self._ids:
             self._ids.remove(id)
             self._objects.forget(id)
+
+    def forget_nameless(self) -> None:
+        """Forget the objects that have no name in the replica any more."""
+        for id in [id for id in self._ids if id != ROOT and self._objects.place(id) is None]:
+            self.forget(id)
 
     def clear(self) -> None:
         """The link is gone."""
@@ -128,6 +143,9 @@ class Mixture:
         self._objects = objects
         self._found = found
         self._keep = keep
+        self._disputed: set[Id] = set()
+        self._published: Sequence[str] = ()
+        """The directories in which this resync has last kept files before its end."""
         self._mine = Many()
         """Files that the join made, if others have to be kept."""
         there = objects.entries(ASIDE)
@@ -137,6 +155,13 @@ class Mixture:
         """Where it lay that is kept for the operator, by its name in ASIDE."""
         self._listed: dict[Id, _Names] = {}
 
+    def dispute(self, ids: Iterable[Id]) -> None:
+        """Keep this replica's version of these files, and the entries that these directories lose."""
+        self._disputed.update(ids)
+
+    def _is_protected(self, id: Id) -> bool:
+        return (self._keep or id in self._disputed) and id not in self._mine
+
     # ---- changes that pass by ----
 
     def apply(self, change: Change) -> None:
@@ -144,12 +169,12 @@ class Mixture:
         match change:
             case Removed(parent, name, id):
                 self._expect(parent, name, id)
-                if self._keep and id not in self._mine:
+                if self._is_protected(id):
                     return self._put_aside(parent, name, id, lost=True)
             case Renamed(parent, name, to, new, id, over):
                 self._expect(parent, name, id)
                 self._expect(to, new, over)
-                if self._keep and over and not change.exchange and over not in self._mine:
+                if over and not change.exchange and self._is_protected(over):
                     self._put_aside(to, new, over, lost=True)
             case Written(id) | Allocated(id):
                 self._spare(id)
@@ -171,7 +196,7 @@ class Mixture:
         """The writer has this name; ``id``: of a new object."""
         if parent in self._listed:
             self._listed[parent].new.add(name)
-        if self._keep and id is not None:
+        if id is not None and (self._keep or id in self._disputed):
             self._mine.add(id)
 
     def _expect(self, parent: Id, name: bytes, id: Id) -> None:
@@ -181,7 +206,7 @@ class Mixture:
 
     def _spare(self, id: Id) -> None:
         """Before the bytes of a file change: keep them. Raises :class:`Cannot` if the file has to be made anew."""
-        if not self._keep or id in self._mine:
+        if not self._is_protected(id):
             return None
         place = self._objects.place(id)
         if place is not None:
@@ -194,8 +219,11 @@ class Mixture:
 
     def _put_aside(self, parent: Id, name: bytes, id: Id, lost: bool = False) -> None:
         """``lost``: it is kept for the operator, and will not be taken back."""
-        aside = self._free_name(name, lost)
-        self._note_place(aside, parent, name)
+        # The name records the decision, because a resync that follows a crash no longer knows the parent directory.
+        kept = lost or (not self._keep and (parent in self._disputed or self._is_protected(id)))
+        aside = self._free_name(name, kept)
+        if kept or self._keep:
+            self._note_place(aside, parent, name)
         self._objects.apply(Renamed(parent, name, ASIDE, aside, id))
         if lost:
             self._aside.pop(id, None)
@@ -205,10 +233,10 @@ class Mixture:
     def _note_place(self, aside: bytes, parent: Id, name: bytes) -> None:
         names = [name]
         with suppress(Cannot):
-            while self._keep and (place := self._objects.place(parent)) is not None:
+            while len(names) < DEEPEST_PATH and (place := self._objects.place(parent)) is not None:
                 names.append(place.name)
                 parent = place.parent
-        if self._keep and parent == ROOT:
+        if parent == ROOT:
             self._places[aside] = b"/".join(reversed(names))
 
     def _free_name(self, name: bytes, lost: bool) -> bytes:
@@ -226,9 +254,15 @@ class Mixture:
             self._note_place(aside, place.parent, place.name)
         copy = replace(present, id=found(blake2b(id + aside).digest()))
         objects.apply(states.making(ASIDE, aside, copy))
-        for at in range(0, present.attributes.size or 0, PIECE):
-            objects.apply(Written(copy.id, at, objects.read(id, at, PIECE), present.attributes.mtime or 0))
-        objects.forget(copy.id)
+        try:
+            for at in range(0, present.attributes.size or 0, PIECE):
+                objects.apply(Written(copy.id, at, objects.read(id, at, PIECE), present.attributes.mtime or 0))
+            objects.sync_now(copy.id)  # the original is overwritten next
+        except Cannot:
+            objects.apply(Removed(ASIDE, aside, copy.id))  # the original is unchanged, and the next round tries again
+            raise
+        finally:
+            objects.forget(copy.id)
         self._mine.add(id)
 
     # ---- names ----
@@ -251,6 +285,7 @@ class Mixture:
         others = [name for name in self._listed[id].up_to(last) if name not in names]
         if not message.more:
             del self._listed[id]
+        foreign = self._foreign(id, (*names, *others)) if message.step == Step.CLEAR else ()
         have = {
             entry.name: entry
             for entry in self._objects.entries(id, (*names, *others), message.depth, self._known(message))
@@ -261,7 +296,7 @@ class Mixture:
             different = [name for name, sum in there if have[name].digest != sum]
             return Wanted(id, tuple(missing), (*different, *(have.keys() - names.keys())))
         for entry in [entry for entry in have.values() if names.get(entry.name) != entry.id]:
-            self._put_aside(id, entry.name, entry.id)
+            self._put_aside(id, entry.name, entry.id, lost=entry.name in foreign)
             del have[entry.name]
         if message.step == Step.CLEAR:
             return Wanted(id, tuple(name for name in names.keys() - have.keys() if names[name] not in self._aside), ())
@@ -269,6 +304,10 @@ class Mixture:
         have |= {entry.name: entry for entry in self._objects.entries(id, taken, message.depth)}
         different = [name for name, _, sum in message.entries if name in have and have[name].digest != (sum or None)]
         return Wanted(id, tuple(names.keys() - have.keys()), tuple(different))
+
+    def _foreign(self, directory: Id, names: Iterable[bytes]) -> Collection[bytes]:
+        """Return the names of objects that were created outside replication. Listing them gives them an id."""
+        return () if self._keep else self._objects.unmarked(directory, names)
 
     def _known(self, message: Listing) -> Mapping[bytes, tuple[Id, bytes]]:
         """What the writer has there, if its like may lie here and was never a part of any copy: restored from the same
@@ -302,9 +341,10 @@ class Mixture:
 
     def clear(self, directory: Id, wanted: Mapping[bytes, Id]) -> None:
         """Put aside what has one of these names, and is something else."""
+        foreign = self._foreign(directory, wanted)
         for entry in self._objects.entries(directory, wanted):
             if wanted[entry.name] != entry.id:
-                self._put_aside(directory, entry.name, entry.id)
+                self._put_aside(directory, entry.name, entry.id, lost=entry.name in foreign)
 
     def dig(self, wanted: AbstractSet[Id]) -> bool:
         """What is wanted, and lies in a directory that is not, comes out of there. False: there was nothing."""
@@ -320,12 +360,30 @@ class Mixture:
                         left.append((entry.id, directory, entry.name))
         return self._count > count
 
-    def make_room(self) -> None:
-        """Delete some of what nobody has asked for yet: should the writer want it after all, it sends it."""
+    def make_room(self, line: str) -> Sequence[str]:
+        """Free disk space, or let the operator do so. Returns the directories in which files were kept for that.
+
+        Objects that the writer has not asked for yet are deleted; the writer sends them if it needs them after all.
+        Kept objects are never deleted. They leave ASIDE early, so that the operator can inspect and delete them.
+        """
         if not self._keep:
-            names = {name: id for id, name in islice(self._aside.items(), DISCARDED)}
-            for name in self._objects.discard(names):
+            unkept = ((name, id) for id, name in self._aside.items() if not name.startswith(KEPT))
+            names = dict(islice(unkept, DISCARDED))
+            discarded = self._objects.discard(names)
+            for name in discarded:
                 del self._aside[names[name]]
+            if discarded:
+                return ()
+        if any(map(self._objects.is_kept, self._published)):
+            return ()  # each retry would otherwise add a directory, and an event
+        if not any(self._keep or name.startswith(KEPT) for name in self._objects.names(ASIDE)):
+            return ()
+        try:
+            self._published = self.finish(line)
+        except Cannot:
+            return ()
+        self._found.forget_nameless()
+        return self._published
 
     # ---- objects ----
 
@@ -363,11 +421,13 @@ class Mixture:
             self._found.made(wanted.id)
             self._made(parent, name, wanted.id)
         now = self._objects.present(wanted.id)
+        protected = self._is_protected(wanted.id)
         other = data is not None and (
-            (not self._keep and states.compared(now) != states.compared(wanted))  # no need to read it
+            (not protected and states.compared(now) != states.compared(wanted))  # no need to read it
             or self._objects.read(wanted.id, 0, len(data) + 1) != data
         )
-        if other or (now.attributes.size != wanted.attributes.size and not S_ISDIR(wanted.mode)):
+        loses_tags = protected and S_ISREG(now.mode) and not set(now.tags) <= set(wanted.tags)
+        if other or loses_tags or (now.attributes.size != wanted.attributes.size and not S_ISDIR(wanted.mode)):
             try:
                 self._spare(wanted.id)
             except Cannot:
@@ -383,5 +443,15 @@ class Mixture:
             self._objects.apply(Written(wanted.id, 0, data, wanted.attributes.mtime or 0))
 
     def finish(self, line: str) -> Sequence[str]:
-        """The copy is as the writer's. What is left aside belongs to nobody. Returns where it is kept."""
-        return self._objects.clear_aside((line or OWN) if self._keep else "", self._places)
+        """Empty ASIDE, and return the directories in which files are kept. Raises :class:`Cannot`.
+
+        Objects that an interrupted resync decided to keep are kept, whatever this resync would have decided.
+        """
+        names = self._objects.names(ASIDE)
+        unkept = [] if self._keep else [name for name in names if not name.startswith(KEPT)]
+        keeps = len(unkept) < len(names)
+        if keeps and unkept:
+            self._objects.discard(unkept)
+        kept = self._objects.clear_aside((line or OWN) if keeps else "", self._places)
+        self._aside, self._places = {}, {}
+        return kept

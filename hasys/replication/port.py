@@ -118,6 +118,12 @@ class Objects(Protocol):
         """What has these names, or all. What has no id gets one: the ``known`` one of its name if the digest there
         (``ATTRIBUTES``) is its own, else a new one (:func:`.ids.found`)."""
 
+    def unmarked(self, directory: Id, names: Iterable[bytes]) -> Collection[bytes]:
+        """Return the names whose objects have no id yet and are not empty. Replication did not create them."""
+
+    def is_empty(self) -> bool:
+        """Return whether the replica holds no object at all, ASIDE included."""
+
     def present(self, id: Id) -> Present:
         """Raises :class:`Cannot` when there is no such object."""
 
@@ -144,11 +150,18 @@ class Objects(Protocol):
         in it that is. Returns what is not in ASIDE any more."""
 
     def clear_aside(self, keep: str, places: Mapping[bytes, bytes]) -> Sequence[str]:
-        """The join is over. What lies in ASIDE is kept under this name for the operator, or deleted when it is empty.
+        """Empty ASIDE. What lies there is kept under this name for the operator, or deleted if the name is empty.
         ``places``: where it lay, by the names that it has in ASIDE. Returns the folders that have it now.
 
         Once the next :meth:`sync` is done, nothing of it is ever found in ASIDE again; deleting may take its time.
+        Located objects lose the names that they had there. Raises :class:`Cannot`, and has moved nothing then.
         """
+
+    def is_kept(self, directory: str) -> bool:
+        """Return whether a directory that :meth:`clear_aside` returned still exists."""
+
+    def sync_now(self, id: Id) -> None:
+        """Write a file and its name to the disk before returning. Raises :class:`Cannot`."""
 
     def sync(self, then: Callable[[str], None]) -> None:
         """Write back everything that was done so far; ``then`` hears "" or what failed. Returns at once."""

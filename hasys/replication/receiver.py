@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 from hasys.replication.behind import Behind
+from hasys.replication.changes import ASIDE
 from hasys.replication.messages import Lost, ToReceiver
+from hasys.replication.mixture import Found, Mixture
 from hasys.replication.outside import Copy, Link, Parcel
+from hasys.replication.port import Cannot
 from hasys.replication.session import Session
 
 
@@ -81,6 +85,16 @@ class Receiver:
         for session in (self._session, self._newcomer):
             if session is not None:
                 session.close(why)
+
+    def keep_leftovers(self) -> None:
+        """Keep what an interrupted resync left aside, because this replica is about to write.
+
+        Some of these objects were on their way to another name, and no writer will send them again.
+        """
+        objects = self.copy.objects
+        with suppress(Cannot):  # on a full disk they stay aside; that must not prevent the start
+            if objects.names(ASIDE):
+                self.kept(Mixture(objects, Found(objects), keep=True).finish(self.copy.keeper.notes.line))
 
     def _of(self, link: Link) -> Session | None:
         session = self._session

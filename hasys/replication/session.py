@@ -13,6 +13,7 @@ from functools import partial
 from typing import Protocol, cast, get_args
 
 from hasys.model.copyset import CopySet, Notes
+from hasys.replication import disputes
 from hasys.replication.behind import Behind
 from hasys.replication.changes import Allocated, Change, Changed, Made, Written
 from hasys.replication.messages import (
@@ -106,6 +107,11 @@ class Session:
         self._unable = 0
         self._writer_has_all = False
         """All that this copy ever confirmed: there is nothing to set aside."""
+        self._writer_line = ""
+        self._compares = False
+        """Whether the writer has started a comparison on this connection."""
+        self._disputes: dict[Record, None] = {}
+        """The differences that comparisons on this connection have found."""
 
     # ---- the order of messages ----
 
@@ -195,8 +201,8 @@ class Session:
         self.say(Unable(records, str(why)), number)
         if self._mixture is None:
             self.close(str(why))  # what comes later may need what is missing now
-        elif isinstance(why, NoRoom):
-            self._mixture.make_room()
+        elif isinstance(why, NoRoom) and (kept := self._mixture.make_room(self._copy.keeper.notes.line)):
+            self._receiver.kept(kept)
 
     def _collect(self, message: ToReceiver) -> None:
         """A part of a round."""
@@ -227,12 +233,14 @@ class Session:
             case Forgotten(id):
                 self._found.forget(id)
             case Listed(records):
+                if mixture is not None:
+                    mixture.dispute(disputes.disputed_ids(records))
                 lists.add(records, self._wait())
             case Flush(id, data_only):
                 sync = partial(self._objects.sync_one, id, data_only, partial(self.flushed, number))
                 self._try(number, (Record(id),), sync)
             case Checkpoint():
-                self._checkpoint(message)
+                self._try(number, (), partial(self._checkpoint, message))
             case Over(name):
                 lists.drop_before(name)
             case Merge(name):
@@ -289,6 +297,7 @@ class Session:
         if self._behind is not None and self._behind.busy:
             return self._behind.when_idle(self._wait(partial(self._greet, hello)))
         self._writer_has_all = _has_all(hello.copies, notes)
+        self._writer_line = hello.copies.line
         here = self._wait(partial(self._tell, hello))
         return self._copy.keeper.write(replace(notes, floor=hello.copies.generation), here)
 
@@ -303,38 +312,72 @@ class Session:
 
     def _join(self, join: Join) -> None:
         """Nothing of this copy changes before its notes say that it is a mixture."""
-        self._mixture = Mixture(self._objects, self._found, join.keep and not self._writer_has_all)
         keeper, lists = self._copy.keeper, self._copy.lists
+        keep, line = self._retention(join)
+        self._mixture = Mixture(self._objects, self._found, keep)
         written = self._wait()
-        notes = replace(keeper.notes, joining=True)
+        notes = replace(keeper.notes, joining=True, line=line)
         if join.everything:
             lists.clear(partial(keeper.write, notes, written))
         else:
             keeper.write(notes, written)
 
+    def _retention(self, join: Join) -> tuple[bool, str]:
+        """Decide whether the resync keeps every version that it replaces.
+
+        Also returns the line to store, which makes a resync that follows an interruption decide the same.
+        """
+        notes = self._copy.keeper.notes
+        if not join.everything:
+            return join.keep and not self._writer_has_all, notes.line
+        if self._objects.is_empty():
+            return False, self._writer_line  # whatever a later resync finds here came from the writer
+        if join.keep:
+            return True, notes.line
+        if notes.joining and not self._copy.lists.marks():
+            return False, notes.line  # this resumes the sync of a replica that was empty
+        return True, ""  # no shared log explains the differences
+
     def _list(self, number: int, mixture: Mixture, message: Listing) -> None:
+        found: Sequence[Record] = ()
         try:
             answer = mixture.listing(message)
+            if message.step == Step.LOOK:
+                self._compares = True
+                found = disputes.records_for_listing(self._objects, message, answer)
         except Cannot as e:
             missing = tuple(name for name, _, _ in message.entries) if message.step == Step.CLEAR else ()
             answer = Wanted(message.directory, missing, (b"",) if message.step == Step.LOOK else ())
             if message.step == Step.FILL:
                 self._cannot(number, (Record(message.directory, count=ALL),), e)
-        self.say(answer)
+        self._answer(answer, found)
+
+    def _answer(self, answer: Wanted | Same, differences: Sequence[Record]) -> None:
+        """Send an answer once the differences that it reports are durable."""
+        new = [record for record in differences if record not in self._disputes]
+        if new:
+            self._disputes |= dict.fromkeys(new)
+            self._copy.lists.add(new, self._wait(partial(self.say, answer)))
+        else:
+            self.say(answer)
 
     def _compare(self, number: int, message: Compare) -> None:
         id, offset, size = message.id, message.offset, message.size
+        found: Sequence[Record] = ()
         try:
             if message.digest:
                 same = self._objects.digest(id, offset, size) == message.digest
             else:
                 same = self._objects.next_bytes(id, offset) >= offset + size
                 same = same or (size <= PIECE and not self._objects.read(id, offset, size).lstrip(b"\0"))
+            # A longer range is a hole on the writer's side, and the writer goes on to compare it piece by piece.
+            if not same and self._compares and self._mixture is None and size <= PIECE:
+                found = (disputes.record_for(self._objects, id),)
         except Cannot as e:
             same = self._mixture is not None  # then the bytes come with the object
             if same:
                 self._cannot(number, (extents(id, offset, offset + size),), e)
-        self.say(Same(id, offset, size, same))
+        self._answer(Same(id, offset, size, same), found)
 
     # ---- what is on the disk ----
 
@@ -357,6 +400,8 @@ class Session:
                 self._receiver.kept(kept)
             self._mixture = None
         self._copy.lists.open(message.mark)
+        if self._disputes:  # a resync reads only the lists since the newest checkpoint
+            self._copy.lists.add(tuple(self._disputes), lambda: None)
         self._objects.sync(partial(self._synced, message))
 
     def _synced(self, message: Checkpoint, error: str) -> None:

@@ -231,9 +231,11 @@ class Objects:
         inodes, found = self.disk.tree.inodes, self._found.get(id)
         if id == ROOT:
             return None
+        kept = {2, *self.disk.tree.reachable(2)}  # these have left the replica
         places = [
             (directory.id, name)
-            for directory in inodes.values()
+            for at, directory in inodes.items()
+            if at not in kept
             for name, number in directory.names.items()
             if (number == found[0] if found else inodes[number].id == id and S_ISDIR(inodes[number].mode))
         ]
@@ -275,6 +277,14 @@ class Objects:
             if inode is not None and not inode.id and sum == digest(_present(inode)):
                 self.disk.do("set", found[name], {"id": id})
         return [self._entry(name, found[name], depth) for name in (found if names is None else names) if name in found]
+
+    def unmarked(self, directory: Id, names: Iterable[bytes]) -> Collection[bytes]:
+        inodes, found = self.disk.tree.inodes, self._names(directory)
+        there = ((name, inodes[found[name]]) for name in names if name in found)
+        return {name for name, inode in there if not inode.id and (inode.size or inode.names)}
+
+    def is_empty(self) -> bool:
+        return not self._names(ROOT) and not self._names(ASIDE)
 
     def present(self, id: Id) -> Present:
         return _present(self._get(id))
@@ -410,7 +420,13 @@ class Objects:
         self.disk.do("names", 0, [(1, name, None) for name in names] + kept)
         return [keep] if kept else []
 
+    def is_kept(self, directory: str) -> bool:
+        return any(name.startswith(directory.encode() + b"/") for name in self.disk.tree.inodes[2].names)
+
     # ---- the medium ----
+
+    def sync_now(self, id: Id) -> None:
+        self.disk.write_back(self.disk.number, self._inode(id))
 
     def sync(self, then: Callable[[str], None]) -> None:
         self._sync(None, then)

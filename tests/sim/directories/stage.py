@@ -121,7 +121,7 @@ class Stage(World):
     def kept(self, node: str) -> str:
         """All that a copy has set aside for its operator."""
         tree = self.nodes[node].disk.tree
-        files = [tree.inodes[n] for n in (*tree.inodes[2].names.values(), *tree.reachable(2))]
+        files = [tree.inodes[n] for n in tree.reachable(2) if tree.inodes[n].blocks]
         return " ".join(b"".join(data for _, data in sorted(file.blocks.items())).decode() for file in files)
 
     def same(self) -> bool:
