@@ -80,13 +80,14 @@ class Applying:
 
     def _reach(self, id: Id) -> bool:
         """Is it found: where it belongs, or aside?"""
-        if id == ROOT or id in self._found:
-            return True
-        parent, name = self._places.get(id, (_NOTHING, b""))
-        if parent:
-            self._reach(parent)
-        self._mixture.locate(id, parent, name)
-        return id in self._found
+        chain: dict[Id, tuple[Id, bytes]] = {}
+        above = id
+        while above and above != ROOT and above not in self._found and above not in chain:
+            chain[above] = self._places.get(above, (_NOTHING, b""))
+            above = chain[above][0]
+        for each, (parent, name) in reversed(chain.items()):
+            self._mixture.locate(each, parent, name)
+        return id == ROOT or id in self._found
 
     def _clear(self) -> Iterator[None]:
         """What lies in a directory that has to move is reached once that is aside. What never is was not here."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from hasys.replication.changes import ROOT, Id
 from hasys.replication.outside import Record
@@ -92,6 +92,21 @@ def record(objects: Objects, id: Id, first: int = 0, count: int = 0) -> Record:
         above.append(parent.parent)
         parent = objects.place(parent.parent)
     return Record(id, tuple(reversed(above)), first, count, place.links > 1, place.name)
+
+
+def ancestry(objects: Objects, id: Id, known: Container[Id]) -> tuple[list[tuple[Id, Place]], bool]:
+    """Return the places of a located object and of its ancestors, up to the first known one, the topmost first.
+
+    The second result is False if the chain ends at an object that has no name. Raises ``Cannot``.
+    """
+    chain: list[tuple[Id, Place]] = []
+    while id != ROOT and id not in known:
+        place = objects.place(id)
+        if place is None:
+            return chain[::-1], False
+        chain.append((id, place))
+        id = place.parent
+    return chain[::-1], True
 
 
 def records(objects: Objects, entered: Sequence[tuple[Id, int, int]]) -> tuple[Record, ...]:

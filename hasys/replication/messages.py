@@ -18,6 +18,8 @@ from hasys.replication.port import Depth, Present
 
 TOGETHER = 2048
 """Records in one frame."""
+ANCESTORS = 1 << 14
+"""A frame of records ends once they name this many directories above them. Each record of a deep tree is long."""
 
 # ---- the writer says ----
 
@@ -58,8 +60,12 @@ class Listed:
 
 def listed(records: Sequence[Record]) -> Iterator[Listed]:
     """In frames that are not too long."""
-    for at in range(0, len(records), TOGETHER):
-        yield Listed(tuple(records[at : at + TOGETHER]))
+    start = ancestors = 0
+    for end, record in enumerate(records, 1):
+        ancestors += len(record.above)
+        if end == len(records) or end - start == TOGETHER or ancestors >= ANCESTORS:
+            yield Listed(tuple(records[start:end]))
+            start, ancestors = end, 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,6 +38,7 @@ from hasys.replication.changes import (
     Written,
 )
 from hasys.replication.ids import found
+from hasys.replication.listing import ancestry
 from hasys.replication.messages import Listing, Step, Wanted, Whole
 from hasys.replication.port import PIECE, Cannot, Entry, Objects, Present
 from hasys.replication.work import SET_ASIDE
@@ -72,10 +73,8 @@ class Found:
 
     def reach(self, id: Id) -> None:
         """A directory above something that is found. Raises :class:`Cannot`."""
-        place = self._objects.place(id)
-        if id not in self._ids and place is not None:
-            self.reach(place.parent)
-            self.locate(id, place.parent, place.name)
+        for each, place in ancestry(self._objects, id, self._ids)[0]:
+            self.locate(each, place.parent, place.name)
 
     def made(self, id: Id) -> None:
         """What is made is found."""

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hasys.replication.changes import ROOT, Id
+from hasys.replication.changes import Id
+from hasys.replication.listing import ancestry
 from hasys.replication.marks import PAGE, Marks
 from hasys.replication.messages import Compare, Located, Same, ToReceiver
 from hasys.replication.port import Cannot, Objects
@@ -65,14 +66,11 @@ class Sifting:
         return stop - start
 
     def _say_where(self, id: Id) -> bool:
-        if id == ROOT or id in self._located:
-            return True
-        place = self._objects.place(id)
-        if place is None or not self._say_where(place.parent):
-            return False
-        self._located.add(id)
-        self._locate(Located(id, place.parent, place.name))
-        return True
+        chain, named = ancestry(self._objects, id, self._located)
+        for each, place in chain if named else ():
+            self._located.add(each)
+            self._locate(Located(each, place.parent, place.name))
+        return named
 
     def answered(self, message: Same) -> None:
         """To a question that was asked here."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from hasys.replication.changes import ROOT, Change, Id, Linked, Made, Removed, Renamed, Written
+from hasys.replication.listing import ancestry
 from hasys.replication.messages import Forgotten, Located, ToReceiver
 from hasys.replication.peer import Peer
 from hasys.replication.port import Objects
@@ -96,13 +97,11 @@ class Stream:
         """Receivers know where it lies; False: it has no name any more."""
         if id in self.located or id == ROOT:
             return True
-        place = self._objects.place(id)
-        if place is None:
-            return False
-        self.locate(place.parent)
-        self.located.add(id)
-        self.send(Located(id, place.parent, place.name))
-        return True
+        chain, _ = ancestry(self._objects, id, self.located)
+        for each, place in chain:
+            self.located.add(each)
+            self.send(Located(each, place.parent, place.name))
+        return bool(chain)
 
     def forget(self, id: Id) -> None:
         """The kernel does not need it any more; a join may."""

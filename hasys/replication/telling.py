@@ -12,6 +12,7 @@ from itertools import islice
 from stat import S_ISREG
 
 from hasys.replication.changes import ROOT, Allocated, Id, Written
+from hasys.replication.listing import ancestry
 from hasys.replication.marks import File, Marks, runs
 from hasys.replication.messages import Every, Gone, Located, ToReceiver, Whole
 from hasys.replication.port import PIECE, Cannot, Entry, Objects
@@ -77,14 +78,11 @@ class Telling:
 
     def _locate(self, id: Id) -> bool:
         """Say where it lies; False: it has no name any more."""
-        if id in self._told or id == ROOT:
-            return True
-        place = self._objects.place(id)
-        if place is None or not self._locate(place.parent):
-            return False
-        self._told.add(id)
-        self._tell(Located(id, place.parent, place.name))
-        return True
+        chain, named = ancestry(self._objects, id, self._told)
+        for each, place in chain if named else ():
+            self._told.add(each)
+            self._tell(Located(each, place.parent, place.name))
+        return named
 
     def _whole(self, id: Id, parent: Id, name: bytes) -> None:
         self._locate(parent)
