@@ -232,11 +232,11 @@ class Disk:
         try:
             node, stat = self.tree.look(parent, name)
             at = self.tree.reach(node)
+            if (stat.st_uid, stat.st_gid) != (made.uid, made.gid):
+                os.chown(at, made.uid, made.gid)  # before the extended attributes, because it removes capabilities
             if node.kind != LINK and made.tags:
                 for tag, value in made.tags:
                     kernel.set_tag(at, tag, value)
-            if (stat.st_uid, stat.st_gid) != (made.uid, made.gid):
-                os.chown(at, made.uid, made.gid)
             if node.kind != LINK:
                 os.chmod(at, modes.S_IMODE(made.mode))
             mark = self.tree.mark(node, made.id)
@@ -282,7 +282,10 @@ class Disk:
         node, wanted = self._node(changed.id), changed.attributes
         at = self.tree.reach(node)
         if wanted.uid is not None or wanted.gid is not None:
-            os.chown(at, -1 if wanted.uid is None else wanted.uid, -1 if wanted.gid is None else wanted.gid)
+            # The writer sends the owner with every change of attributes, and any chown removes file capabilities.
+            stat = os.stat(at)
+            if wanted.uid not in (None, stat.st_uid) or wanted.gid not in (None, stat.st_gid):
+                os.chown(at, -1 if wanted.uid is None else wanted.uid, -1 if wanted.gid is None else wanted.gid)
         if wanted.mode is not None and node.kind != LINK:
             os.chmod(at, wanted.mode)
         if wanted.size is not None:

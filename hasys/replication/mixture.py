@@ -435,11 +435,13 @@ class Mixture:
                 return
         if other and now.attributes.size:  # else the disk would read what is written over
             self._objects.apply(Changed(wanted.id, Attributes(size=0)))
-            now = replace(now, attributes=replace(now.attributes, size=0))
+            now = self._objects.present(wanted.id)
         for change in states.correcting(now, wanted):
             self._objects.apply(change)
         if other and data:
             self._objects.apply(Written(wanted.id, 0, data, wanted.attributes.mtime or 0))
+            for change in states.restoring_capability(wanted):
+                self._objects.apply(change)
 
     def finish(self, line: str) -> Sequence[str]:
         """Empty ASIDE, and return the directories in which files are kept. Raises :class:`Cannot`.

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from hasys.replication.changes import Id, Written
 from hasys.replication.messages import Compare, Same, ToReceiver
 from hasys.replication.port import PIECE, Objects
+from hasys.replication.states import restoring_capability
 from hasys.replication.work import Count, File, ranges, size_of
 
 
@@ -42,7 +43,7 @@ class Pieces:
         """Do a little. The bytes that were sent, at least 1; None: nothing can be done now."""
         if self._unequal:
             file, offset = self._unequal.popleft()
-            sent = self._send_piece(file.id, offset)
+            sent, file.written = self._send_piece(file.id, offset), True
             self._finish(file)
             return sent
         return self._next(self._files[0]) if self._files and may_ask else None
@@ -64,6 +65,7 @@ class Pieces:
             file.ranges.append((stop, end, sparse))
         self._count.size += stop - start
         if file.fresh:
+            file.written = True
             return self._send_piece(file.id, start, fresh=True)
         self._ask(file, start, PIECE, self._objects.digest(file.id, start, PIECE))
         return 1
@@ -89,6 +91,9 @@ class Pieces:
         file.open -= 1
         if not file.open:
             self._count.files += 1
+            if file.written:
+                for change in restoring_capability(self._objects.present(file.id)):
+                    self._send(change)
             del self._open[file.id]
             self._done(file)
 

@@ -9,6 +9,9 @@ from stat import S_ISDIR, S_ISREG
 from hasys.replication.changes import Attributes, Change, Changed, Id, Made, Tagged
 from hasys.replication.port import Present
 
+CAPABILITY = b"security.capability"
+"""The kernel removes this extended attribute whenever a file is written, truncated or passed to ``chown``."""
+
 
 def compared(present: Present) -> Attributes:
     """What is the same on equal copies: not when it was read, and of a directory neither size nor time."""
@@ -57,3 +60,11 @@ def correcting(now: Present, wanted: Present) -> Iterator[Change]:
             yield Tagged(now.id, name, value)
     if compared(now) != compared(wanted):
         yield Changed(now.id, compared(wanted))
+        yield from restoring_capability(wanted)
+
+
+def restoring_capability(wanted: Present) -> Iterator[Change]:
+    """Yield the change that gives a file its capabilities back, if it has any, after a resync has modified it."""
+    for name, value in wanted.tags:
+        if name == CAPABILITY:
+            yield Tagged(wanted.id, name, value)

@@ -157,6 +157,8 @@ class File:
     linked: bool
     open: int = 1
     """Questions without an answer, pieces still to send, and one until all ranges were looked at."""
+    written: bool = False
+    """Whether any of its bytes were sent."""
 
 
 def ranges(extents: Iterable[tuple[int, int]], size: int) -> Iterator[tuple[int, int]]:
