@@ -21,6 +21,7 @@ from hasys.directories.writeback import Writeback
 from hasys.replication.changes import Attributes, Id
 from hasys.replication.ids import found
 from hasys.replication.port import SMALL, Depth, Entry, Present
+from hasys.replication.sparse import nonzero_runs
 from hasys.replication.states import summed
 
 Tags: TypeAlias = "tuple[tuple[bytes, bytes], ...]"
@@ -166,11 +167,11 @@ class Bulk:
         try:
             stat = os.fstat(fd)
             os.setxattr(fd, MARK, present.id + self._tree.seal(stat.st_ino))  # unmarked data would count as foreign
-            if data.lstrip(b"\0"):
-                rest = memoryview(data)
-                while rest:
-                    rest = rest[os.write(fd, rest) :]
-            elif data:
+            end = 0
+            for offset, run in nonzero_runs(data):
+                kernel.write_whole(fd, run, offset)
+                end = offset + len(run)
+            if end < len(data):
                 os.ftruncate(fd, len(data))
             if (stat.st_uid, stat.st_gid) != (a.uid, a.gid):
                 os.fchown(fd, a.uid or 0, a.gid or 0)

@@ -41,6 +41,7 @@ from hasys.replication.ids import found
 from hasys.replication.listing import ancestry
 from hasys.replication.messages import Listing, Step, Wanted, Whole
 from hasys.replication.port import PIECE, Cannot, Entry, Objects, Present
+from hasys.replication.sparse import nonzero_runs
 from hasys.replication.work import SET_ASIDE
 
 KEPT = b"kept "
@@ -255,7 +256,10 @@ class Mixture:
         objects.apply(states.making(ASIDE, aside, copy))
         try:
             for at in range(0, present.attributes.size or 0, PIECE):
-                objects.apply(Written(copy.id, at, objects.read(id, at, PIECE), present.attributes.mtime or 0))
+                for offset, run in nonzero_runs(objects.read(id, at, PIECE)):
+                    objects.apply(Written(copy.id, at + offset, run))
+            for change in states.correcting(objects.present(copy.id), copy):
+                objects.apply(change)
             objects.sync_now(copy.id)  # the original is overwritten next
         except Cannot:
             objects.apply(Removed(ASIDE, aside, copy.id))  # the original is unchanged, and the next round tries again
@@ -439,7 +443,8 @@ class Mixture:
         for change in states.correcting(now, wanted):
             self._objects.apply(change)
         if other and data:
-            self._objects.apply(Written(wanted.id, 0, data, wanted.attributes.mtime or 0))
+            for offset, run in nonzero_runs(data):
+                self._objects.apply(Written(wanted.id, offset, run, wanted.attributes.mtime or 0))
             for change in states.restoring_capability(wanted):
                 self._objects.apply(change)
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from hasys.replication.changes import Id, Written
 from hasys.replication.messages import Compare, Same, ToReceiver
 from hasys.replication.port import PIECE, Objects
+from hasys.replication.sparse import split_at_holes
 from hasys.replication.states import restoring_capability
 from hasys.replication.work import Count, File, ranges, size_of
 
@@ -84,7 +85,10 @@ class Pieces:
         """``fresh``: there are only zeros yet."""
         data = self._objects.read(id, offset, PIECE)
         if data if not fresh else data.lstrip(b"\0"):
-            self._send(Written(id, offset, data, self._objects.present(id).attributes.mtime or 0))
+            mtime = self._objects.present(id).attributes.mtime or 0
+            for change in split_at_holes(self._objects, id, offset, data, mtime):
+                if not fresh or isinstance(change, Written):
+                    self._send(change)
         return max(1, len(data))
 
     def _finish(self, file: File) -> None:

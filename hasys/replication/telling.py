@@ -11,16 +11,15 @@ from collections.abc import Set as AbstractSet
 from itertools import islice
 from stat import S_ISREG
 
-from hasys.replication.changes import ROOT, Allocated, Id, Written
+from hasys.replication.changes import ROOT, Allocated, Id
 from hasys.replication.listing import ancestry
 from hasys.replication.marks import File, Marks, runs
 from hasys.replication.messages import Every, Gone, Located, ToReceiver, Whole
 from hasys.replication.port import PIECE, Cannot, Entry, Objects
+from hasys.replication.sparse import PUNCH, split_at_holes
 
 TOGETHER = 64
 """Names of a directory in one turn."""
-PUNCH = 3
-"""``FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE``."""
 
 
 class Telling:
@@ -115,8 +114,8 @@ class Telling:
 
     def _bytes(self, id: Id, start: int, end: int) -> int:
         data = self._objects.read(id, start, end - start) if self._is_there(id) else b""
-        if data:
-            self._tell(Written(id, start, data))
+        for change in split_at_holes(self._objects, id, start, data):
+            self._tell(change)
         return len(data) or 1
 
     def _range(self, id: Id, start: int, end: int) -> Iterator[int]:
