@@ -113,7 +113,9 @@ class Company:
             elif now - peer.seen >= peer.may_be_silent(self.limits):
                 self.part(peer, "no sign of life")
                 continue
-            if peer.followed and self._pending.is_slow(peer, now, self.limits):
+            peer.stalls.sample(self._pending.oldest_waiting_for(peer) if peer.followed else None, passed)
+            stutters = peer.stalls.seconds >= 2 * self.limits.slow
+            if peer.followed and (stutters or self._pending.is_slow(peer, now, self.limits)):
                 self._tired.tire(peer.node, now)
                 self._lose(peer, SLOW)
                 self._gone[peer.node] = now - self.limits.silent  # it was waited for long enough

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from hasys.replication.join import Join
 from hasys.replication.outside import Link, Lists, Mark, Record
+from hasys.replication.stalls import StallMeter
 
 if TYPE_CHECKING:
     from hasys.replication.rounds import Rounds
@@ -27,7 +28,8 @@ class Limits:
     silent: float = 3.0
     """Without a sign of life for so long, a copy is given up, if something waits for it."""
     slow: float = 5.0
-    """A copy that lives, but lets something wait for so long that is done here, is given up too."""
+    """A copy that lives, but lets something wait for so long that is done here, is given up too. So is one whose
+    shorter stalls add up to twice this time (:mod:`.stalls`)."""
     pause: float = 10.0
     """Then it does not join before this has passed."""
     stuck: float = 15.0
@@ -92,6 +94,7 @@ class Peer:
     allowance: float = 0.0
     rounds: Rounds | None = None
     """Of a copy at another site: nothing ever waits for it."""
+    stalls: StallMeter = field(default_factory=StallMeter)
 
     @property
     def needed(self) -> bool:

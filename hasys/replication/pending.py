@@ -103,6 +103,13 @@ class Pending:
         """Does an fsync wait for this node's own disk, which should have answered long ago?"""
         return any(flush.here == inf and now - flush.since >= limits.stuck for flush in self.flushes.values())
 
+    def oldest_waiting_for(self, peer: Peer) -> int | None:
+        """Return the number of the oldest request that is complete on this node and waits for that replica."""
+        if self.waiting and peer.done < self.waiting[0][0]:
+            return self.waiting[0][0]
+        done_here = ((n, flush) for n, flush in self.flushes.items() if flush.here != inf and not flush.everywhere)
+        return min((number for number, flush in done_here if not _has(peer, number, flush)), default=None)
+
     def is_slow(self, peer: Peer, now: float, limits: Limits) -> bool:
         """Does something that is done here wait for this copy longer than anything should?"""
         number, since = self._oldest

@@ -1,0 +1,36 @@
+"""Detection of a replica that stalls the application again and again, each time for less than the slow timeout."""
+
+from __future__ import annotations
+
+RECOVERY = 3.0
+"""One second without a stall cancels this many seconds of stalls. The total therefore grows only while the
+application is stalled more than three quarters of the time."""
+LONGEST_SAMPLE = 0.5
+"""Seconds. A longer gap between two samples means that the writer itself was not running."""
+
+
+class StallMeter:
+    """Adds up the time that one replica stalls the application. It is sampled by the writer's timer, so that it costs
+    the write path nothing.
+
+    A stall is a wait that lasts for two samples or more. The short waits of ordinary replication never count, however
+    many there are.
+    """
+
+    def __init__(self) -> None:
+        self.seconds = 0.0
+        """The stall time that has not been cancelled yet."""
+        self._request: int | None = None
+        self._if_stalled = 0.0
+        """The value of ``seconds`` if the wait in the last sample turns out to be a stall."""
+
+    def sample(self, request: int | None, elapsed: float) -> None:
+        """Record the number of the oldest request that waits for this replica, if any, and the time since the last
+        sample."""
+        elapsed = min(elapsed, LONGEST_SAMPLE)
+        if request is not None and request == self._request:
+            self.seconds = self._if_stalled = self._if_stalled + elapsed
+        else:
+            self._if_stalled = self.seconds + elapsed
+            self.seconds = max(0.0, self.seconds - RECOVERY * elapsed)
+        self._request = request
