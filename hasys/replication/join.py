@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import suppress
 from stat import S_ISDIR, S_ISREG
 
 from hasys.replication import listing
-from hasys.replication.changes import ROOT, Id, Renamed, Written
+from hasys.replication.changes import ROOT, Attributes, Changed, Id, Renamed, Written
 from hasys.replication.messages import Listing, Same, Step, ToReceiver, Wanted, Whole, listed
 from hasys.replication.outside import Mark, Record
 from hasys.replication.pieces import Pieces
@@ -170,6 +171,14 @@ class Join:
                 self._take_up(Part(directory, [entry], {entry.name}))
                 self._do_file(directory, entry, missing=True, different=False)
                 self._places.keep(directory.id, entry)
+        for id in dict.fromkeys(directory.id for directory, _ in late):
+            self._restore_time(id)
+
+    def _restore_time(self, id: Id) -> None:
+        """Send a directory's modification time, which the replica's file system has changed with its entries."""
+        with suppress(Cannot):  # the application has removed the directory
+            if id != ROOT and self._objects.place(id) is not None:
+                self._send(Changed(id, Attributes(mtime=self._objects.present(id).attributes.mtime)))
 
     def holds(self, id: Id) -> bool:
         """The other copy has to go on finding it, whether the kernel here needs it or not."""
@@ -258,6 +267,8 @@ class Join:
         if self._step == Step.FILL:
             self._filled.add(id)
             self.plan.work.pop(id, None)
+            if directory.compared:
+                self._restore_time(id)
         (self._kept.add if directory.late else self._places.leave)(id)
 
     def _do(self, part: Part, entry: Entry, missing: bool, different: bool) -> int:

@@ -61,6 +61,8 @@ class Seeding:
                 self._marks.every.add(directory)
                 self._marks.names.setdefault(directory, {})
                 self._marks.hold(directory)
+                if directory != ROOT:
+                    self._marks.touch(directory)  # its modification time has changed with its entries
                 names = list(self._objects.names(directory))
             else:
                 names = list(self._plan.names(self._objects, directory))

@@ -61,6 +61,8 @@ def correcting(now: Present, wanted: Present) -> Iterator[Change]:
     if compared(now) != compared(wanted):
         yield Changed(now.id, compared(wanted))
         yield from restoring_capability(wanted)
+    if S_ISDIR(wanted.mode) and now.attributes.mtime != wanted.attributes.mtime:
+        yield Changed(now.id, Attributes(mtime=wanted.attributes.mtime))
 
 
 def restoring_capability(wanted: Present) -> Iterator[Change]:
