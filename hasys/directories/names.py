@@ -209,8 +209,7 @@ class NamesIn:
         parent = self._desk.node(number)
         others = self._desk.within(parent)
         above = self._tree.identify(parent)
-        if name in OWN and parent is self._tree.root:
-            raise OSError(errno.EPERM, "hidden")
+        self._refuse_reserved(parent, name)
 
         def do() -> Outcome:
             id = others.new_id()
@@ -236,6 +235,11 @@ class NamesIn:
         self._desk.change(unique, others, (Names(above),), do)
         self._bound.look()
 
+    def _refuse_reserved(self, parent: Node, name: bytes) -> None:
+        """Refuse a name that the mount hides. An object with that name would be unreachable, and not replicated."""
+        if name in OWN and parent is self._tree.root:
+            raise OSError(errno.EPERM, "hidden")
+
     def _inherited(self, parent: Node, node: Node) -> tuple[tuple[bytes, bytes], ...]:
         """An access list, if the directory has one for what is made in it."""
         if _DEFAULT not in os.listxattr(self._tree.open(parent)):
@@ -246,6 +250,7 @@ class NamesIn:
         """One more name."""
         node, parent = self._desk.node(NUMBER.unpack_from(body)[0]), self._desk.node(number)
         name = bytes(body[NUMBER.size : -1])
+        self._refuse_reserved(parent, name)
         if self._desk.about(node) is not self._desk.within(parent):
             raise OSError(errno.EXDEV, "excluded")
         id, above = self._tree.identify(node), self._tree.identify(parent)
@@ -293,6 +298,7 @@ class NamesIn:
     def _rename(self, unique: int, number: int, target: int, flags: int, names: memoryview) -> None:
         parent, to = self._desk.node(number), self._desk.node(target)
         name, new, _ = bytes(names).split(b"\0", 2)
+        self._refuse_reserved(to, new)
         if self._desk.local(parent) != self._desk.local(to) or _special(parent, name) or _special(to, new):
             raise OSError(errno.EXDEV, "excluded")
         above, below = self._tree.identify(parent), self._tree.identify(to)
