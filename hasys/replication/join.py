@@ -34,6 +34,9 @@ from hasys.replication.work import (
     Work,
 )
 
+ERROR_LIFETIME = 30.0
+"""Seconds for which the status shows the last error of a resync."""
+
 
 class Join:
     """The work that is left for one copy."""
@@ -63,6 +66,7 @@ class Join:
         self._failures = 0
         """Rounds in which something was impossible, one after the other."""
         self._failed = False
+        self._since_failure = 0.0
         self._objects = objects
         self._send = send
         self._places = Places(objects, send, located)
@@ -179,6 +183,13 @@ class Join:
         with suppress(Cannot):  # the application has removed the directory
             if id != ROOT and self._objects.place(id) is not None:
                 self._send(Changed(id, Attributes(mtime=self._objects.present(id).attributes.mtime)))
+
+    def pass_time(self, seconds: float) -> None:
+        """Count down the backoff, and stop reporting an error that no longer occurs."""
+        self.wait -= seconds
+        self._since_failure += seconds
+        if self._since_failure >= ERROR_LIFETIME:
+            self.why = ""
 
     def holds(self, id: Id) -> bool:
         """The other copy has to go on finding it, whether the kernel here needs it or not."""
@@ -370,6 +381,7 @@ class Join:
     def unable(self, records: Iterable[Record], why: str) -> None:
         """The other copy could not do this: it lacks something, or its names are wrong there."""
         self.why, self._failed = "" if why == SET_ASIDE else why, True
+        self._since_failure = 0.0
         for record in records:
             try:
                 place = self._objects.place(record.id)

@@ -118,7 +118,7 @@ class Peer:
     def allow(self, seconds: float, limits: Limits) -> None:
         """A join may send more, but no more than a second's worth at once."""
         if self.join is not None:
-            self.join.wait -= seconds
+            self.join.pass_time(seconds)
         self.allowance = min(self.allowance + limits.rate * seconds, limits.rate)
 
     def lags(self) -> bool:

@@ -108,6 +108,8 @@ class Session:
         self._writer_has_all = False
         """All that this copy ever confirmed: there is nothing to set aside."""
         self._writer_line = ""
+        self._no_room = ""
+        """The error of a full disk in this round of a resync. Later failures follow from it, and are reported as it."""
         self._compares = False
         """Whether the writer has started a comparison on this connection."""
         self._disputes: dict[Record, None] = {}
@@ -198,7 +200,9 @@ class Session:
 
     def _cannot(self, number: int, records: tuple[Record, ...], why: Cannot) -> None:
         self._unable += 1
-        self.say(Unable(records, str(why)), number)
+        if isinstance(why, NoRoom):
+            self._no_room = str(why)
+        self.say(Unable(records, self._no_room or str(why)), number)
         if self._mixture is None:
             self.close(str(why))  # what comes later may need what is missing now
         elif isinstance(why, NoRoom) and (kept := self._mixture.make_room(self._copy.keeper.notes.line)):
@@ -340,6 +344,8 @@ class Session:
 
     def _list(self, number: int, mixture: Mixture, message: Listing) -> None:
         found: Sequence[Record] = ()
+        if message.step == Step.CLEAR:
+            self._no_room = ""
         try:
             answer = mixture.listing(message)
             if message.step == Step.LOOK:
