@@ -104,7 +104,7 @@ class Contents:
 
         others.ahead((Bytes(id, offset, size),), go)
 
-    def allocate(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def allocate(self, unique: int, number: int, body: memoryview, user: int, _group: int) -> None:
         """Room, holes and zeros."""
         _, offset, length, mode, _ = FALLOCATE_IN.unpack_from(body)
         node = self._desk.node(number)
@@ -114,7 +114,10 @@ class Contents:
             fd = self._tree.open(node)
             kernel.allocate(fd, mode, offset, length)
             self._disk.wrote(node)
-            return (Allocated(id, mode, offset, length, os.fstat(fd).st_mtime_ns),), b""
+            stat = os.fstat(fd)
+            # Unlike a write, this request does not say whether the caller may keep the setuid and setgid bits.
+            modes_changed = unprivileged(fd, id, stat) if user else ()
+            return (Allocated(id, mode, offset, length, stat.st_mtime_ns), *modes_changed), b""
 
         self._desk.change(unique, self._desk.about(node), (Bytes(id, offset, length),), do, node, (offset, length))
 
