@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
+import random
+from stat import S_IFDIR, S_IFREG
+
 import pytest
 
 from hasys.config import TAKING_OVER
+from hasys.replication.changes import ROOT, Linked, Made
+from hasys.replication.join import Join
+from hasys.replication.messages import Listing, Step, ToReceiver, Wanted, Whole
+from hasys.replication.outside import Mark, Record
 from hasys.replication.places import Places
+from hasys.replication.work import ALL
 from tests.proofs import proves
 from tests.sim.directories.broken import APART, RULES, SEEDS, TOLD
+from tests.sim.directories.files import Disk, Objects
 from tests.sim.directories.history import Violation
 from tests.sim.directories.world import World, play
 from tests.sim.histories import many
@@ -23,10 +32,34 @@ def test_nothing_confirmed_is_lost_and_all_copies_end_up_the_same(first: int) ->
 def test_a_hard_link_that_moved_into_a_directory_which_a_full_disk_refuses_stays_one_file(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    play(455)
+    assert not _is_recreated_before_a_search()
     monkeypatch.setattr(Places, "doubt", lambda _: None)
-    with pytest.raises(Violation, match="two files that were one"):
-        play(455)
+    assert _is_recreated_before_a_search()
+
+
+def _is_recreated_before_a_search() -> bool:
+    """Run the first round of a resync in which the replica cannot create the directory with a file's second name.
+
+    The replica may still have the file under an old name, so creating it again could split it into two files.
+    """
+    objects, sent = Objects(Disk(random.Random(1)), lambda _, then: then()), list[ToReceiver]()
+    directory, file, newest = b"1" * 16, b"2" * 16, b"9" * 16
+    objects.apply(Made(ROOT, b"directory", directory, S_IFDIR | 0o755, 0, 0, 1))
+    objects.apply(Made(ROOT, b"first", file, S_IFREG | 0o644, 0, 0, 1))
+    objects.apply(Linked(file, directory, b"second"))
+    join = Join(objects, sent.append, set(), Mark(b"list", newest), [Record(ROOT)], newest)
+    answered = 0
+    for _ in range(100):
+        join.step()
+        asked = [message for message in sent if isinstance(message, Listing)]
+        for question in asked[answered:]:
+            if question.step == Step.CLEAR and answered:
+                return any(isinstance(message, Whole) and message.present.id == file for message in sent)
+            if question.directory == directory:
+                join.unable([Record(directory, count=ALL)], "no space left")
+            join.answered(Wanted(question.directory, (b"directory", b"first") if question.directory == ROOT else (), ()))
+            answered += 1
+    raise AssertionError("the second round did not begin")
 
 
 def test_copies_that_begin_with_the_same_backup_end_up_the_same() -> None:
