@@ -57,7 +57,9 @@ def _is_recreated_before_a_search() -> bool:
                 return any(isinstance(message, Whole) and message.present.id == file for message in sent)
             if question.directory == directory:
                 join.unable([Record(directory, count=ALL)], "no space left")
-            join.answered(Wanted(question.directory, (b"directory", b"first") if question.directory == ROOT else (), ()))
+            join.answered(
+                Wanted(question.directory, (b"directory", b"first") if question.directory == ROOT else (), ())
+            )
             answered += 1
     raise AssertionError("the second round did not begin")
 
