@@ -74,8 +74,15 @@ def test_first_sync_without_space_waits_until_the_kept_files_are_deleted(tmp_pat
         assert not _kept(n2)
 
 
-def test_resync_finishes_after_a_very_deep_tree_was_removed(tmp_path: Path) -> None:
-    with stage(tmp_path, direct=True) as s:
+@pytest.fixture
+def deep_path(tmp_path: Path) -> Iterator[Path]:
+    """Yield a directory that is removed afterwards. The cleanup of pytest is recursive, and fails on a deep tree."""
+    yield tmp_path
+    subprocess.run(["rm", "-rf", "--one-file-system", tmp_path], check=True)
+
+
+def test_resync_finishes_after_a_very_deep_tree_was_removed(deep_path: Path) -> None:
+    with stage(deep_path, direct=True) as s:
         n1, n2 = s.nodes
         fd = os.open(n1.path, os.O_RDONLY)
         for _ in range(700):

@@ -54,7 +54,7 @@ def _is_recreated_before_a_search() -> bool:
         asked = [message for message in sent if isinstance(message, Listing)]
         for question in asked[answered:]:
             if question.step == Step.CLEAR and answered:
-                return any(isinstance(message, Whole) and message.present.id == file for message in sent)
+                return any(isinstance(one, Whole) and one.present.id == file and one.missing for one in sent)
             if question.directory == directory:
                 join.unable([Record(directory, count=ALL)], "no space left")
             join.answered(

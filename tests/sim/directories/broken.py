@@ -240,6 +240,6 @@ SEEDS = {
     "a copy that cannot follow leaves": 9,
     "nothing is confirmed before the store's answer": 4,
     "one process touches a copy": 9,
-    "two nodes: nobody begins before the last writer gave the set back": 124,
+    "two nodes: nobody begins before the last writer gave the set back": 498,
 }
 """Where to look first: a history that shows it when this was written."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import shutil
+import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 from stat import S_IFDIR, S_IFREG
 
@@ -72,17 +74,24 @@ def test_kept_symbolic_link_does_not_redirect_another_kept_file(disk: Disk, tmp_
     assert _kept(tmp_path) == {"2.b": b"kept"}
 
 
-def test_tree_of_any_depth_is_deleted_without_following_links(tmp_path: Path) -> None:
-    (tmp_path / "outside").mkdir()
-    (tmp_path / "outside/file").touch()
-    (tmp_path / "top").mkdir()
-    fd = os.open(tmp_path / "top", os.O_RDONLY)
+@pytest.fixture
+def deep_path(tmp_path: Path) -> Iterator[Path]:
+    """Yield a directory that is removed afterwards. The cleanup of pytest is recursive, and fails on a deep tree."""
+    yield tmp_path
+    subprocess.run(["rm", "-rf", "--one-file-system", tmp_path], check=True)
+
+
+def test_tree_of_any_depth_is_deleted_without_following_links(deep_path: Path) -> None:
+    (deep_path / "outside").mkdir()
+    (deep_path / "outside/file").touch()
+    (deep_path / "top").mkdir()
+    fd = os.open(deep_path / "top", os.O_RDONLY)
     for _ in range(1500):
         os.mkdir("next", dir_fd=fd)
-        os.symlink(tmp_path / "outside", "link", dir_fd=fd)
+        os.symlink(deep_path / "outside", "link", dir_fd=fd)
         above, fd = fd, os.open("next", os.O_RDONLY, dir_fd=fd)
         os.close(above)
     os.close(fd)
-    remove_tree(str(tmp_path / "top"))
-    assert os.listdir(tmp_path) == ["outside"]
-    assert os.listdir(tmp_path / "outside") == ["file"]
+    remove_tree(str(deep_path / "top"))
+    assert os.listdir(deep_path) == ["outside"]
+    assert os.listdir(deep_path / "outside") == ["file"]
