@@ -17,9 +17,9 @@ import struct
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from hasys.guard import ruleset
+from hasys.guard import origin, ruleset
 from hasys.guard.elements import Elements, Operation
-from hasys.guard.nft import STATELESS, TERSE, Nft, NftError
+from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.ruleset import Permission, permitted_set
 from hasys.model.farms import is_seat
 
@@ -74,6 +74,9 @@ def try_rules(nft: Nft, table: str) -> None:
 class Gate:
     """One per node. Times are seconds of ``clock``, which must be CLOCK_MONOTONIC as the kernel's timers."""
 
+    found_restored = False
+    """:meth:`adopt` found a table from a saved ruleset. The first :meth:`install` replaces such a table."""
+
     def __init__(self, nft: Nft, elements: Elements, table: str, clock: Callable[[], float]) -> None:
         self.table = table
         self.counts = GateCounts()
@@ -98,8 +101,12 @@ class Gate:
         """Read what an earlier guard left, given its groups and their addresses. Call before :meth:`install`.
 
         Returns until when (seconds of the clock) the kernel still carries each group; those not named it carries not.
+        A table that was restored from a saved ruleset counts as missing.
         """
         try:
+            self.found_restored = origin.is_restored(self._structure())
+            if self.found_restored:
+                return {}
             marks = ruleset.elements(self._list("held"))
             self.gated = frozenset((*self._left("gated4"), *self._left("gated6")))
             live = {p: {**self._left(f"{p}4"), **self._left(f"{p}6")} for p in Permission}
@@ -140,6 +147,7 @@ class Gate:
         ``anew`` throws away what is there, live addresses too. Raises :class:`GateFailed`.
         """
         named, others, wanted = frozenset(named), frozenset(others) - frozenset(named) - {"lo"}, frozenset(gated)
+        anew = anew or (self.found_restored and not self.installed)
         script = [f"add table netdev {self.table}\ndelete table netdev {self.table}"] if anew else []
         script.append(ruleset.base(self.table))
         script += [ruleset.interface_chains(self.table, i, named=True) for i in sorted(named)]
@@ -153,22 +161,27 @@ class Gate:
         self.named, self.others = named, others
         self.gated = wanted
         self.held = {group: live & wanted for group, live in self.held.items()}
-        self._drop_old_chains()
-        self._installed = self._structure()
+        self._complete_structure()
 
     @property
     def installed(self) -> bool:
         return bool(self._installed)
 
     def intact(self) -> bool:
-        """Whether table, chains, rules and gated addresses are what was installed. Reads the kernel (0.2 ms)."""
+        """Check that table, chains, rules and gated addresses are as installed, and that no other address is live."""
         try:
-            if self._structure() != self._installed:
+            if self._structure() != self._installed or origin.is_restored(self._installed):
                 return False
             held = {*ruleset.elements(self._list("gated4")), *ruleset.elements(self._list("gated6"))}
-        except NftError:
+            return held == self.gated and not self._has_foreign_permissions()
+        except (NftError, OSError):
             return False
-        return held == self.gated
+
+    def _has_foreign_permissions(self) -> bool:
+        """Return whether the kernel permits an address that no held group has."""
+        own = {(permitted_set(self._permission(g), a), ruleset.key(a)) for g, live in self.held.items() for a in live}
+        sets = (f"{permission}{version}" for permission in Permission for version in (4, 6))
+        return any((name, key) not in own for name in sets for key in self._elements.members(name))
 
     def repair(self, named: Collection[str], others: Collection[str], noticed: float) -> None:
         """Install again what somebody removed, then make live again what was and whose time has not come.
@@ -302,16 +315,24 @@ class Gate:
         return LeaseOver("gate: the lease had ended in the kernel")
 
     def _structure(self) -> str:
-        return self._nft.run(f"list table netdev {self.table}", flags=STATELESS | TERSE)
+        return self._nft.run(f"list table netdev {self.table}", flags=STATELESS | HANDLES | TERSE)
 
     def _list(self, set_name: str) -> str:
         return self._nft.run(f"list set netdev {self.table} {set_name}")
 
-    def _drop_old_chains(self) -> None:
-        wanted = {ruleset.chain_suffix(i) for i in self.named | self.others}
-        for suffix in sorted(ruleset.chain_suffixes(self._structure()) - wanted):
-            for command in ruleset.remove_chains(self.table, suffix):
-                self._run(command, gone=True)
+    def _complete_structure(self) -> None:
+        """Record the table's origin, delete the chains of former interfaces, and remember the result."""
+        try:
+            listing = self._structure()
+            if record := origin.record_commands(self.table, listing):
+                self._run(record)
+            wanted = {ruleset.chain_suffix(i) for i in self.named | self.others}
+            for suffix in sorted(ruleset.chain_suffixes(listing) - wanted):
+                for command in ruleset.remove_chains(self.table, suffix):
+                    self._run(command, gone=True)
+            self._installed = self._structure()
+        except NftError as e:  # the ruleset was flushed again meanwhile
+            raise GateFailed(f"gate: {e}") from None
 
     def _run(self, commands: str, *, gone: bool = False) -> None:
         """``gone``: what is not there is no failure."""

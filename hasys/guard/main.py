@@ -89,8 +89,8 @@ class Process:
             if self.base is not None:
                 for part in ("agent", "groups"):
                     cgroup.kill(self.base / part)
-            self.file.save(Book())
-            return Book()
+            self.file.save(Book(gate=self.gated))
+            return Book(gate=self.gated)
 
     def _check_kept(self) -> None:
         """No file is right on a machine that has nothing of ours. Raises :class:`Damaged` when there is something:

@@ -12,8 +12,8 @@ import socket
 import stat
 
 LIBRARY = "libnftables.so.1"
-STATELESS, TERSE = 1 << 2, 1 << 11
-"""Output flags of nftables/libnftables.h: no timers and counters; no elements of sets."""
+STATELESS, HANDLES, TERSE = 1 << 2, 1 << 3, 1 << 11
+"""Output flags of nftables/libnftables.h: no timers and counters; the kernel's handles; no elements of sets."""
 
 
 class NftError(Exception):

@@ -41,42 +41,51 @@ _MUTED4 = "{0} @gated4 {0} != @live4 {0} != @served4"
 _MUTED6 = "{0} @gated6 {0} != @live6 {0} != @served6"
 _QUIET4 = "{0} @gated4 {0} != @live4 {0} != @announced4"
 _QUIET6 = "{0} @gated6 {0} != @live6 {0} != @announced6"
-_IP6 = "meta protocol ip6 "
 _SADDR6, _DADDR6, _TARGET6 = "@nh,64,128", "@nh,192,128", "@th,64,128"
+_NEIGHBOURS = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }"
+"""Neighbour discovery runs over IP, so a node that only announces an address must receive and send these messages."""
 
-_IN6, _OUT6 = "jump neighbours_in", "jump neighbours_out"
+_IPV6_CHAINS = {
+    "neighbours_in": (f"{_DADDR6} @announced6 {_NEIGHBOURS} return", "drop"),
+    "neighbours_out": (f"{_SADDR6} @announced6 {_NEIGHBOURS} return", "drop"),
+    "ipv6_named_in": (_MUTED6.format(_DADDR6) + " jump neighbours_in",),
+    "ipv6_named_out": (_MUTED6.format(_SADDR6) + " jump neighbours_out",),
+    "ipv6_other_in": (_MUTED6.format(_DADDR6) + " fib daddr type local jump neighbours_in",),
+    "ipv6_other_out": (_MUTED6.format(_SADDR6) + " fib saddr type local jump neighbours_out",),
+    "ipv6_loopback": (_MUTED6.format(_DADDR6) + " drop", _MUTED6.format(_SADDR6) + " drop"),
+    "ipv6_target": (_QUIET6.format(_TARGET6) + " drop",),
+}
+"""The rules that look up IPv6 addresses. No protocol match may precede a lookup in the same rule: nft would then list
+the raw offset as ``ip6 daddr``, refuse that line when it loads a saved ruleset, and so refuse the whole firewall."""
 
 _NAMED_IN = (
     _MUTED4.format("ip daddr") + " drop",
     _QUIET4.format("arp daddr ip") + " arp saddr ip != @gated4 drop",  # an announcement of the Active asks for itself
-    _IP6 + _MUTED6.format(_DADDR6) + f" {_IN6}",
-    "icmpv6 type nd-neighbor-solicit " + _QUIET6.format(_TARGET6) + " drop",
+    "meta protocol ip6 jump ipv6_named_in",
+    "icmpv6 type nd-neighbor-solicit jump ipv6_target",
 )
 _NAMED_OUT = (
     _MUTED4.format("ip saddr") + " drop",
     _QUIET4.format("arp saddr ip") + " drop",
-    _IP6 + _MUTED6.format(_SADDR6) + f" {_OUT6}",
-    "icmpv6 type nd-neighbor-advert " + _QUIET6.format(_TARGET6) + " drop",
+    "meta protocol ip6 jump ipv6_named_out",
+    "icmpv6 type nd-neighbor-advert jump ipv6_target",
 )
 _OTHER_IN = (
     _MUTED4.format("ip daddr") + " fib daddr type local drop",
     _QUIET4.format("arp daddr ip") + " arp saddr ip != @gated4 drop",
-    _IP6 + _MUTED6.format(_DADDR6) + f" fib daddr type local {_IN6}",
+    "meta protocol ip6 jump ipv6_other_in",
 )
 _OTHER_OUT = (
     _MUTED4.format("ip saddr") + " fib saddr type local drop",
     _QUIET4.format("arp saddr ip") + " drop",
-    _IP6 + _MUTED6.format(_SADDR6) + f" fib saddr type local {_OUT6}",
-    "icmpv6 type nd-neighbor-advert " + _QUIET6.format(_TARGET6) + " drop",
+    "meta protocol ip6 jump ipv6_other_out",
+    "icmpv6 type nd-neighbor-advert jump ipv6_target",
 )
 _LO_IN = (
     _MUTED4.format("ip daddr") + " drop",
     _MUTED4.format("ip saddr") + " drop",
-    _IP6 + _MUTED6.format(_DADDR6) + " drop",
-    _IP6 + _MUTED6.format(_SADDR6) + " drop",
+    "meta protocol ip6 jump ipv6_loopback",
 )
-_NEIGHBOURS = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } "
-"""Messages that are IP, and that who only announces an address must hear and send."""
 
 _ELEMENT = re.compile(r"(0x[0-9a-f]{32}|0x[0-9a-f]{8}|\d+\.\d+\.\d+\.\d+)(?: timeout \S+ expires ([0-9a-z]+))?")
 _DURATION = re.compile(r"(\d+)(ms|d|h|m|s)")
@@ -116,8 +125,7 @@ def base(table: str) -> str:
         *(f"add set {t} {permission}4 {{ type ipv4_addr; flags timeout; }}" for permission in Permission),
         *(f"add set {t} {permission}6 {{ typeof {_TARGET6}; flags timeout; }}" for permission in Permission),
         f"add set {t} held {{ type mark; flags timeout; }}",
-        *_neighbours(table, "neighbours_in", _DADDR6),
-        *_neighbours(table, "neighbours_out", _SADDR6),
+        *(_regular_chain(table, name, rules) for name, rules in _IPV6_CHAINS.items()),
         _chain(table, "lo_in", "lo", "ingress", _LO_IN),
     ))  # fmt: skip
 
@@ -189,8 +197,6 @@ def _chain(table: str, name: str, interface: str, hook: str, rules: Iterable[str
     return "\n".join((head, f"flush chain {t}", *(f"add rule {t} {rule}" for rule in rules)))
 
 
-def _neighbours(table: str, name: str, address: str) -> Iterable[str]:
-    """Where IPv6 of an address goes that this node does not serve."""
+def _regular_chain(table: str, name: str, rules: Iterable[str]) -> str:
     t = f"netdev {table} {name}"
-    announced = f"{_NEIGHBOURS}{address} @announced6 return"
-    return f"add chain {t}", f"flush chain {t}", f"add rule {t} {announced}", f"add rule {t} drop"
+    return "\n".join((f"add chain {t}", f"flush chain {t}", *(f"add rule {t} {rule}" for rule in rules)))

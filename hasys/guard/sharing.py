@@ -47,7 +47,8 @@ class Sharing:
             for group in filter(is_seat, new):  # an earlier guard may have left it open
                 held = self._parts.keeper.holdings().get(group)
                 runs = held is not None and (held.right is Right.TOKEN or held.until > self._parts.clock())
-                if runs and (opened := self._filter.opened(group)):
+                restored = self._parts.gate is not None and self._parts.gate.found_restored  # stale buckets
+                if runs and not restored and (opened := self._filter.opened(group)):
                     self._seats.adopt(group, opened)
                     self._seats.is_open(group, opened, self._filter.left(group))
                 elif not self._seats.is_ready(group):
