@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -72,6 +73,8 @@ class SeatIP(Driver):
         self._addresses, self._farm, self._conflict = addresses, farm, conflict
         self._attached = Attached(addresses, self.interface)
         self._frames: Frames | None = None
+        self._withdrawn = False
+        self._placing = anyio.Lock(fast_acquire=True)
         self._alone_since = 0.0
         """When it was last heard, or known, that nobody else says anything."""
 
@@ -111,6 +114,15 @@ class SeatIP(Driver):
         for held in () if self._conflict() else self._holders():
             await self._addresses.remove(held, hang_up=not force)
 
+    async def set_withdrawn(self, withdrawn: bool) -> None:
+        """Take the address off ``lo``, or put it back. Without it, clients on this node reach the other nodes."""
+        if withdrawn == self._withdrawn or self._refusal():
+            return
+        async with self._placing:
+            self._withdrawn = withdrawn
+            with suppress(Temporary):  # the next check repeats it and reports the error
+                await self._correct_lo()
+
     def _refusal(self) -> str:
         """Why the address cannot be served here; "" when it can."""
         if not self.interface:
@@ -123,15 +135,23 @@ class SeatIP(Driver):
         return tuple(held for held in self._addresses.holders(self.wanted.address) if held.interface == "lo")
 
     async def _place(self) -> None:
-        """With this prefix alone: with another one the whole network would be on ``lo``."""
+        async with self._placing:
+            if await self._correct_lo() and self.condition.state is State.RUNNING:
+                self.around.record("DriftRepaired", f"{self.wanted.address} was missing on lo")
+
+    async def _correct_lo(self) -> bool:
+        """Add or remove the address as desired, and return whether it was added.
+
+        Only the full prefix length may stay: with another one the whole network would be on ``lo``.
+        """
         holders = self._holders()
         for held in holders:
-            if held != self.wanted:
-                await self._addresses.remove(held)
-        if self.wanted not in holders:
-            await self._addresses.add(self.wanted)
-            if self.condition.state is State.RUNNING:
-                self.around.record("DriftRepaired", f"{self.wanted.address} was missing on lo")
+            if self._withdrawn or held != self.wanted:
+                await self._addresses.remove(held, hang_up=self._withdrawn)
+        if self._withdrawn or self.wanted in holders:
+            return False
+        await self._addresses.add(self.wanted)
+        return True
 
     async def _settle(self, now: float) -> None:
         trouble, grace = self._attached.trouble(now)
