@@ -68,6 +68,9 @@ class Link:
     broadcast: bytes = b"\xff" * 6
     port_of: str = ""
     """The bridge or bond whose port it is: addresses belong there."""
+    is_bridge_port: bool = False
+    alternative_names: tuple[str, ...] = ()
+    """Set by ``ip link property add ... altname``. Only the agent reads them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,7 +191,8 @@ class Route(Netlink):
             kind = dict(attributes(known.get(IFLA_LINKINFO, b""))).get(IFLA_INFO_SLAVE_KIND, b"").rstrip(b"\0")
             if kind in (b"bridge", b"bond", b"team"):
                 masters[index] = int.from_bytes(known.get(IFLA_MASTER, b""), sys.byteorder)
-            found.append(Link(name, index, mac, up, carrier, IFLA_MASTER in known, hardware, broadcast))
+            enslaved, bridged = IFLA_MASTER in known, kind == b"bridge"
+            found.append(Link(name, index, mac, up, carrier, enslaved, hardware, broadcast, is_bridge_port=bridged))
         names = {link.index: link.name for link in found}
         return [replace(link, port_of=names.get(masters.get(link.index, 0), "")) for link in found]
 

@@ -2,7 +2,9 @@
 
 A hash of the client's address and port gives each connection one of 256 buckets, and each node has sets of them: *mine*
 are open here, and *whole* are those of which no other living node has connections. Two more the kernel keeps by itself:
-*used* has a bucket as long as one of its connections is here, *noted* for a time when there were too many to count.
+*used* has a bucket as long as one of its connections is here. *noted* has the buckets whose connections cannot be
+counted (there were too many, the host's firewall exempts them from tracking, or they predate the table) until none of
+them has sent anything for :data:`ESTABLISHED` seconds.
 
 Family *inet*: who of the clients is served. Family *netdev*: frames on their way from and to the other nodes, before
 and behind the gate (:mod:`hasys.guard.ruleset`).
@@ -16,7 +18,8 @@ from typing import NamedTuple
 
 from hasys.guard.entries import FarmEntry, RelayEntry, SharedEntry
 from hasys.guard.ruleset import chain_suffix, element
-from hasys.model.farms import multicast_mac
+from hasys.model.buckets import BUCKETS
+from hasys.model.farms import GREETING_PROTOCOL, multicast_mac
 
 ESTABLISHED, CLOSED = 10_800, 10
 """Seconds for which the kernel remembers a silent connection, longer than TCP looks whether its other end lives, and
@@ -27,6 +30,10 @@ COUNTED = 2000
 _BUCKET = "typeof numgen inc mod 256; size 256"  # a set of typeof jhash crashes libnftables 1.0.6 when it is listed
 _FLAGS = {"used": " flags dynamic;", "noted": " flags dynamic,timeout;"}
 _SYN, _SYN_ACK = "tcp flags & (syn|ack|rst) == syn", "tcp flags & (syn|ack) == (syn|ack)"
+_BARE_RESET = "tcp flags & (rst|ack) == rst"
+"""TCP's answer to a segment of an unknown connection. A refused or aborted connection gets RST together with ACK."""
+_RELAYED = "02:68:61:73:79:73"
+"""Source address that marks a frame which a bridge port has already relayed. It is never sent."""
 _HOOKS = {
     "closed": "prerouting priority -300",
     "unknown": "prerouting priority -150",
@@ -93,7 +100,7 @@ def passing_on(table: str, shared: Mapping[str, Collection[FarmEntry]], macs: Ma
     there."""
     t = f"netdev {table}"
     yield from (f"add table {t}", f"delete table {t}")
-    entries = [e for found in shared.values() for e in found if isinstance(e, RelayEntry) or not e.balanced]
+    entries = _relayed_entries(shared)
     interfaces = sorted({e.interface for e in entries} & macs.keys())
     if interfaces:
         yield f"add table {t}"
@@ -103,10 +110,35 @@ def passing_on(table: str, shared: Mapping[str, Collection[FarmEntry]], macs: Ma
         for way, hook in zip(ways, ("ingress", "egress"), strict=True):
             place = f'{hook} device "{interface}" priority {-600 if hook == "ingress" else 400}'
             yield f"add chain {way} {{ type filter hook {place}; policy accept; }}"
+        yield f"add rule {ways[0]} ether saddr {_RELAYED} return"
         for address in sorted({e.address for e in here}):
             yield from (f"add rule {ways[0]} {rule}" for rule in _relayed(interface, own, address))
         for address in sorted({e.address for e in here if isinstance(e, RelayEntry) and e.multicast}):
             yield from (f"add rule {ways[1]} {rule}" for rule in _renamed(macs[interface], address))
+
+
+def noting(table: str, sets: Sets, buckets: int) -> Iterator[str]:
+    """Record that these buckets may have connections on this node."""
+    if elements := ", ".join(f"{n} timeout {ESTABLISHED}s" for n in range(BUCKETS) if buckets >> n & 1):
+        yield f"add element inet {table} {sets.noted} {{ {elements} }}"
+
+
+def relaying_at_port(
+    table: str, shared: Mapping[str, Collection[FarmEntry]], bridge: str, mac: bytes, port: str
+) -> Iterator[str]:
+    """Relay frames already at a port of the bridge that carries a farm.
+
+    With br_netfilter the bridge runs the prerouting hooks before its own ingress hook. They would drop the frames of
+    other nodes' buckets, or translate their address, before the rules of :func:`passing_on` could relay them.
+    """
+    addresses = sorted({e.address for e in _relayed_entries(shared) if e.interface == bridge})
+    chain, own = f"netdev {table} port_{chain_suffix(port)}", _mac(mac)
+    if addresses:
+        yield f'add chain {chain} {{ type filter hook ingress device "{port}" priority -600; policy accept; }}'
+    for address in addresses:
+        if _family(address) == "ip6":
+            yield f"add rule {chain} {_neighbour_discovery(address)} return"
+        yield f"add rule {chain} {_duplicate(bridge, own, address)} ether saddr set {_RELAYED} ether daddr set {own}"
 
 
 def elsewhere(table: str, shared: Mapping[str, Collection[FarmEntry]]) -> Iterator[str]:
@@ -114,13 +146,16 @@ def elsewhere(table: str, shared: Mapping[str, Collection[FarmEntry]]) -> Iterat
     past what passes them on. Family *arp*, which unlike *netdev* knows by which VLAN a question came."""
     t = f"arp {table}"
     yield from (f"add table {t}", f"delete table {t}")
-    relayed = [e for found in shared.values() for e in found if isinstance(e, RelayEntry) or not e.balanced]
-    entries = {(e.address, e.interface) for e in relayed if _family(e.address) == "ip"}
+    entries = {(e.address, e.interface) for e in _relayed_entries(shared) if _family(e.address) == "ip"}
     if entries:
         yield f"add table {t}"
         yield f"add chain {t} asked {{ type filter hook input priority 0; policy accept; }}"
     for address, interface in sorted(entries):
         yield f'add rule {t} asked iifname != "{interface}" arp daddr ip {address} drop'
+
+
+def _relayed_entries(shared: Mapping[str, Collection[FarmEntry]]) -> list[FarmEntry]:
+    return [e for found in shared.values() for e in found if isinstance(e, RelayEntry) or not e.balanced]
 
 
 def _rules(entry: SharedEntry, sets: Sets) -> dict[str, tuple[str, ...]]:
@@ -135,6 +170,8 @@ def _rules(entry: SharedEntry, sets: Sets) -> dict[str, tuple[str, ...]]:
     from_others, to_others = f'iifname != "{entry.interface}" return', f'oifname != "{entry.interface}" return'
     closed = (
         from_others,
+        # With br_netfilter this chain sees a greeting before the agent does. The IP stack discards it later.
+        f"meta l4proto {GREETING_PROTOCOL} return",
         "meta pkttype set host",  # it came by the farm's multicast address, for which TCP has no ear
         f"{_SYN} {bucket} != @{sets.mine} drop",
         f"meta l4proto udp {bucket} != @{sets.mine} drop",
@@ -149,6 +186,9 @@ def _rules(entry: SharedEntry, sets: Sets) -> dict[str, tuple[str, ...]]:
         f"{_SYN} goto {count}",
         "ct state established return",
         f"{bucket} @{sets.whole} goto {count}",  # what the stack does not know either it resets
+        # Connection tracking cannot tell whose segment this is, so TCP decides; its reset is dropped on the way out.
+        f"{bucket} @{sets.mine} return",
+        f"ct state untracked {bucket} @{sets.noted} fib daddr type local return",
         "drop",
     )
     flooded = f"limit rate over {COUNTED}/second burst {COUNTED} packets"
@@ -156,8 +196,17 @@ def _rules(entry: SharedEntry, sets: Sets) -> dict[str, tuple[str, ...]]:
         f"{flooded} update @{sets.noted} {{ {bucket} timeout {ESTABLISHED}s }} return",
         f"add @{sets.used} {{ {bucket} ct count over 0 }}",
     )
-    # A connection that was half open when its bucket moved: the client is about to get another answer.
-    answers = to_others, f"{_SYN_ACK} {bucket_out} != @{sets.mine} drop"
+    answers = (
+        to_others,
+        "meta l4proto != tcp return",
+        # A connection that was half open when its bucket moved: the client is about to get another answer.
+        f"{_SYN_ACK} {bucket_out} != @{sets.mine} drop",
+        f"{_BARE_RESET} ct status assured return",
+        f"{_BARE_RESET} {bucket_out} != @{sets.whole} drop",  # the connection may live on another node
+        "tcp flags & rst == rst return",
+        f"ct state established {bucket_out} != @{sets.noted} return",
+        f"update @{sets.noted} {{ {bucket_out} timeout {ESTABLISHED}s }}",
+    )
     hooked = {_chain(hook, entry): rules for hook, rules in zip(_HOOKS, (closed, unknown, answers), strict=True)}
     return {count: counted, **hooked}
 
@@ -167,8 +216,18 @@ def _relayed(interface: str, own: str, address: str) -> Iterator[str]:
     if ip == "ip6":
         # Before the rules of the other family: IPv6 drops by its own setting before it asks them.
         yield f"ip6 daddr {address} ether daddr {farm} meta pkttype set host"
-        yield f"ip6 daddr {address} icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} return"
-    yield f'ether daddr {own} {ip} daddr {address} ether saddr set {own} ether daddr set {farm} dup to "{interface}"'
+        yield f"{_neighbour_discovery(address)} return"
+    yield _duplicate(interface, own, address)
+
+
+def _neighbour_discovery(address: str) -> str:
+    return f"ip6 daddr {address} icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }}"
+
+
+def _duplicate(interface: str, own: str, address: str) -> str:
+    """Return a rule that sends a frame for this node's own hardware address on to the farm's multicast address."""
+    match, farm = f"ether daddr {own} {_family(address)} daddr {address}", _mac(multicast_mac(address))
+    return f'{match} ether saddr set {own} ether daddr set {farm} dup to "{interface}"'
 
 
 def _renamed(own: bytes, address: str) -> Iterator[str]:

@@ -14,7 +14,7 @@ from hasys.guard.elements import Elements, Operation
 from hasys.guard.entries import FarmEntry
 from hasys.guard.farmrules import Sets
 from hasys.guard.gate import GateFailed
-from hasys.guard.nft import STATELESS, TERSE, Nft, NftError
+from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.model.buckets import BUCKETS
 from hasys.netlink import ETHERNET, Route
 
@@ -31,11 +31,13 @@ class KernelFilter:
         """What is installed; None: this guard has not looked yet."""
         self._listing = ""
         """How the kernel lists the rules that share."""
-        self._passing_on = "", "", ""
+        self._passing_on: tuple[list[str], str, str] = [], "", ""
         """How what passes frames on was made and is listed, and how what keeps other interfaces quiet is."""
         self._sets: dict[str, Sets] = {}
         self._open: dict[str, tuple[int, int]] = {}
         """Group -> its buckets that are open, and those of them that are whole."""
+        self._in_use: dict[Sets, int] = {}
+        """Buckets that may have connections here. The kernel's own record is lost when the ruleset is flushed."""
 
     def install(self, shared: Mapping[str, Collection[FarmEntry]]) -> None:
         if not shared and not self._shared and not _tried(self._left_behind):
@@ -49,6 +51,7 @@ class KernelFilter:
         if sets := self._sets.get(group):  # else a load balancer shares the clients
             _tried(lambda: self._change(sets, self._open[group], (mine, whole)))
             self._open[group] = mine, whole
+            self._in_use[sets] = self._in_use.get(sets, 0) | mine
 
     def opened(self, group: str) -> int:
         return self._open.get(group, (0, 0))[0]
@@ -57,7 +60,9 @@ class KernelFilter:
         sets = self._sets.get(group)
         if sets is None:
             return 0
-        return _tried(lambda: (self._buckets(sets.used) | self._buckets(sets.noted)) & ~self._open[group][0])
+        mine = self._open[group][0]
+        self._in_use[sets] = _tried(lambda: self._buckets(sets.used) | self._buckets(sets.noted)) | mine
+        return self._in_use[sets] & ~mine
 
     def repair(self) -> bool:
         return bool(self._shared) and _tried(self._repair)
@@ -74,8 +79,8 @@ class KernelFilter:
         if self._list("inet", self._table) != self._listing or self._read() != self._open:
             self._install(shared, "", anew=True)
             return True
-        if self._passing_on != ("\n".join(self._ways(shared)), *self._beside()):
-            self._install(shared, self._listing)  # an interface was made anew, or has another MAC address
+        if self._passing_on != (self._ways(shared), *self._beside()):
+            self._install(shared, self._listing)  # an interface was made anew, or has another MAC address or port
         return False
 
     def _install(self, shared: Mapping[str, Collection[FarmEntry]], before: str, *, anew: bool = False) -> None:
@@ -84,13 +89,19 @@ class KernelFilter:
         farms = defaultdict[str, set[str]](set)
         for entry in (e for entries in shared.values() for e in entries):
             farms[entry.interface].add(entry.address)
-        ways = "\n".join(self._ways(shared))
+        ways = self._ways(shared)
         self._carriers.prepare(farms)
         away = [f"add table inet {self._table}", f"delete table inet {self._table}"] if anew else []
-        self._nft.run("\n".join((*away, *farmrules.sharing(self._table, shared, before), ways)))
+        sets = {g: farmrules.sets_of(g, entries[0]) for g, entries in farmrules.filtered(shared).items()}
+        in_use = {s: buckets for s, buckets in self._in_use.items() if s in sets.values()}
+        noted = [c for s, buckets in in_use.items() if anew for c in farmrules.noting(self._table, s, buckets)]
+        self._nft.run("\n".join((*away, *farmrules.sharing(self._table, shared, before), *noted, ways[0])))
+        for port in ways[1:]:
+            with suppress(NftError):  # the port has just been removed
+                self._nft.run(port)
         with suppress(NftError):  # a kernel without this family: it matters where two interfaces are in one network
             self._nft.run("\n".join(farmrules.elsewhere(self._relay, shared)))
-        self._sets = {g: farmrules.sets_of(g, entries[0]) for g, entries in farmrules.filtered(shared).items()}
+        self._sets, self._in_use = sets, in_use
         self._open = self._read()
         self._carriers.settle(farms)
         self._listing = self._list("inet", self._table)
@@ -98,8 +109,15 @@ class KernelFilter:
         self._shared = dict(shared)
 
     def _ways(self, shared: Mapping[str, Collection[FarmEntry]]) -> list[str]:
-        macs = {link.name: link.mac for link in self._route.links() if link.hardware == ETHERNET and len(link.mac) == 6}
-        return list(farmrules.passing_on(self._relay, shared, macs))
+        """Return the transactions that relay frames: the first for all interfaces, then one for each bridge port."""
+        links = self._route.links()
+        macs = {link.name: link.mac for link in links if link.hardware == ETHERNET and len(link.mac) == 6}
+        at_ports = (
+            "\n".join(farmrules.relaying_at_port(self._relay, shared, link.port_of, macs[link.port_of], link.name))
+            for link in links
+            if link.is_bridge_port and link.port_of in macs
+        )
+        return ["\n".join(farmrules.passing_on(self._relay, shared, macs)), *filter(None, at_ports)]
 
     def _beside(self) -> tuple[str, str]:
         quiet = ""
@@ -126,7 +144,7 @@ class KernelFilter:
 
     def _list(self, family: str, table: str) -> str:
         try:
-            return self._nft.run(f"list table {family} {table}", flags=STATELESS | TERSE)
+            return self._nft.run(f"list table {family} {table}", flags=STATELESS | HANDLES | TERSE)
         except NftError as e:
             if e.missing:
                 return ""

@@ -7,6 +7,8 @@ import zlib
 
 MOST_SEATS = 50
 """Of one node: each takes up to 600 bytes of a keep-alive."""
+GREETING_PROTOCOL = 253
+"""IP protocol of the packets by which the nodes of a farm test their multicast address (experimental, RFC 3692)."""
 _AT = "@"
 """No group that somebody names has it."""
 

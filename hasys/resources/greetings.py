@@ -9,14 +9,12 @@ import struct
 from contextlib import suppress
 from typing import NamedTuple
 
-from hasys.model.farms import multicast_mac
+from hasys.model.farms import GREETING_PROTOCOL, multicast_mac
 from hasys.model.icmp import checksum
 from hasys.netlink import Link, filtered
 
 ETHERTYPE = 0x88B5
 """For local experiments (IEEE 802): no other program waits for it."""
-EXPERIMENT = 253
-"""Protocol of an IP packet, for experiments (RFC 3692)."""
 DUMMY = ipaddress.ip_address("192.0.0.8")
 """Source of an IPv4 packet that nobody answers (RFC 7600)."""
 GREETING = b"hasys farm "
@@ -85,8 +83,10 @@ class Frames:
 
     def _packet(self, said: bytes) -> bytes:
         if isinstance(self._ip, ipaddress.IPv6Address):
-            return struct.pack("!IHBB", 0x60000000, len(said), EXPERIMENT, 1) + bytes(16) + self._ip.packed + said
-        head = struct.pack("!BBHIBBH", 0x45, 0, 20 + len(said), 0, 1, EXPERIMENT, 0) + DUMMY.packed + self._ip.packed
+            head = struct.pack("!IHBB", 0x60000000, len(said), GREETING_PROTOCOL, 1)
+            return head + bytes(16) + self._ip.packed + said
+        head = struct.pack("!BBHIBBH", 0x45, 0, 20 + len(said), 0, 1, GREETING_PROTOCOL, 0)
+        head += DUMMY.packed + self._ip.packed
         return head[:10] + checksum(head).to_bytes(2, "big") + head[12:] + said
 
     def _read(self) -> list[Heard]:
@@ -119,7 +119,7 @@ def _greetings(to: bytes, version: int) -> list[tuple[int, int, int, int]]:
         (equal, 3, 0, ETHERTYPE),
         (equal, 0, 3, _TYPES[version]),
         (byte, 0, 0, 23 if version == 4 else 20),
-        (equal, 0, 1, EXPERIMENT),
+        (equal, 0, 1, GREETING_PROTOCOL),
         (end, 0, 0, 0xFFFF),
         (end, 0, 0, 0),
     ]
