@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Any, TypeVar
 
 import click
@@ -14,6 +15,8 @@ from hasys.importing.result import LONGEST, Imported, node_fault, one_line
 from hasys.model.errors import Refused
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
+_SAMPLE = 10
+"""The number of untranslated lines that are shown for a file from which nothing could be imported."""
 
 
 def _node(context: click.Context, parameter: click.Parameter, given: Sequence[str]) -> Sequence[str]:
@@ -45,7 +48,14 @@ def import_() -> None:
 def keepalived_(file: str, nodes: Sequence[str]) -> None:
     """FILE is a keepalived.conf, of the first node named: its vrrp instances become groups with their addresses."""
     name, text = _read(file)
-    _print(keepalived.translate(text, nodes), name)
+    made = keepalived.translate(text, nodes, _read_script)
+    if not made.objects:
+        _report(made.left[:_SAMPLE])
+        raise Refused(
+            f"{name} has no usable vrrp_instance or virtual_server, so nothing was imported; name a keepalived.conf,"
+            " or the file that it includes"
+        )
+    _print(made, name)
 
 
 @import_.command("hasys-v5")
@@ -59,6 +69,8 @@ def hasys_v5_(
 ) -> None:  # fmt: skip
     """FILE is HA_SYS's hasys_variable_opt.sh. It is read, never executed."""
     name, text = _read(file)
+    if not hasys_v5.is_settings_file(text):
+        raise Refused(f"{name} sets no variable of HA_SYS, so nothing was imported; name its hasys_variable_opt.sh")
     wanted = hasys_v5.Wanted(group, nodes, cluster, device, mount_point)
     _print(hasys_v5.translate(text, wanted), name)
 
@@ -72,13 +84,28 @@ def _read(file: str) -> tuple[str, str]:
     return name, text
 
 
+def _read_script(path: str) -> str | None:
+    """Implement :data:`hasys.importing.keepalived.shutdown.ScriptReader`. Devices and pipes are never opened."""
+    try:
+        if not Path(path).is_file():
+            return None
+        with Path(path).open("rb") as file:
+            data = file.read(LONGEST)
+    except (OSError, ValueError):
+        return None
+    return "" if b"\0" in data else data.decode("utf-8", "replace")
+
+
+def _report(untranslated: Sequence[str]) -> None:
+    for line in untranslated:
+        click.echo(f"not translated: {one_line(line)}", err=True)
+
+
 def _print(made: Imported, source: str) -> None:
     """Raises ``Refused`` when what was made is no manifest: a fault of ours or of a name given on the command line."""
     manifest = made.manifest(source)
-    if made.objects:
-        load([("what was made", manifest)])
-    for line in made.left:
-        click.echo(f"not translated: {one_line(line)}", err=True)
+    load([("what was made", manifest)])
+    _report(made.left)
     for line in made.notes:
         click.echo(f"different from now on: {one_line(line)}", err=True)
     click.echo(manifest, nl=False)

@@ -17,6 +17,7 @@ _INTERVAL = re.compile(r"HB_\w*(INTERVAL|TIME|PERIOD|CYCLE)\w*")
 _MISSES = re.compile(r"HB_\w*(COUNT|CNT|RETRY|MISS|FAIL|LIMIT)\w*")
 _MEMBERS = ("HB_GRPN", "HB_SYSN", "HB_TCPG", "HB_TCPH", "HB_TCPG1", "HB_TCPH1")
 """Group, this server, and the addresses of both: public, then heartbeat."""
+_PREFIXES = ("HA_", "HB_", "HM_", "DSYNC_", "SHARED_DISK_", "FAILOVER_", "FCONDITION_")
 LONGEST_FAST, LONGEST_DEFAULT = 0.8, 3.0
 """Seconds of silence until HA_SYS acted, up to which the profile fast, and default, is the nearest one."""
 GATE, EVERY = "failover-condition", "5s"
@@ -79,6 +80,11 @@ def translate(text: str, wanted: Wanted) -> Imported:
     return made
 
 
+def is_settings_file(text: str) -> bool:
+    """Return whether the text assigns at least one variable of HA_SYS."""
+    return any(one.name.startswith(_PREFIXES) for one in shellvars.read(text)[0])
+
+
 def _disk(made: Imported, known: dict[str, Assignment], wanted: Wanted) -> None:
     wait = _seconds(made, known, "SHARED_DISK_MANAGEMENT_WAIT_TIME")
     if wanted.device and wanted.mount_point:
@@ -129,6 +135,8 @@ def _members(made: Imported, known: dict[str, Assignment], wanted: Wanted) -> No
     if not lines:
         return
     own, peer = ([_address(made, known, f"HB_TCP{network}{whose}") for network in "GH"] for whose in ("", "1"))
+    if own[0] == own[1] != "ADDRESS" and peer[0] == peer[1]:  # there is no separate heartbeat network
+        own, peer = own[:1], peer[:1]
     group, server = (known.pop(name, None) for name in ("HB_GRPN", "HB_SYSN"))
     names = [node.partition("=")[0] for node in wanted.nodes]
     here = label(server.value, "") if server is not None else ""

@@ -9,6 +9,7 @@ from hasys.importing.keepalived.balancing import Balancing
 from hasys.importing.keepalived.blocks import parse
 from hasys.importing.keepalived.groups import Groups, together
 from hasys.importing.keepalived.ledger import Ledger
+from hasys.importing.keepalived.shutdown import ScriptReader, read_nothing
 from hasys.importing.result import Imported
 
 __all__ = ["translate"]
@@ -17,7 +18,7 @@ LONGEST = 160
 """Characters of a line that are repeated when it is named."""
 
 
-def translate(text: str, nodes: Sequence[str]) -> Imported:
+def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = read_nothing) -> Imported:
     """The manifests for this file, which is that of the first node. Never raises for a strange file: each line of it is
     carried over or named."""
     made = Imported()
@@ -26,13 +27,14 @@ def translate(text: str, nodes: Sequence[str]) -> Imported:
     entries, faults = parse(read.counting)
     ledger = Ledger(entries)
     others = {name: Ledger(parse(lines.read(text, name).counting)[0]) for name in names[1:] if read.conditional}
-    groups = Groups(made, ledger, others, nodes)
-    for one in together(ledger):
-        groups.add(one)
+    groups = Groups(made, ledger, others, nodes, read_script)
+    units = together(ledger)
+    for one in units:
+        groups.add(one, [unit.instances[0] for unit in units])
     if ledger.blocks("virtual_server") and not ledger.blocks("vrrp_instance"):
         director.add_group(made, ledger, nodes, groups.interface)
     if ledger.blocks("virtual_server"):
-        Balancing(made, ledger, groups.user).add()
+        Balancing(made, ledger, groups.user, read_script).add()
     if made.objects:
         made.note("keepalived must not run beside it: 'systemctl disable --now keepalived' on every node first")
 

@@ -31,7 +31,7 @@ class Addresses:
         Returns the resource's name, "" when it cannot be one."""
         address = self._address(entry)
         found = interface(entry)
-        wrong = next((formats.interface(one) for one in _names(found) if formats.interface(one)), "")
+        wrong = next(filter(None, map(interface_fault, _names(found))), "")
         if address is None or wrong:
             if wrong:
                 self._ledger.leave(entry, f"its interface is not known: {wrong}")
@@ -56,6 +56,15 @@ class Addresses:
             self._ledger.leave(entry, wrong or f"the address stands on line {line} already")
             return None
         return address
+
+
+def interface_fault(name: str) -> str:
+    """Return why a word cannot name an interface, or "" if it can."""
+    try:
+        ipaddress.ip_interface(name)
+    except ValueError:
+        return formats.interface(name)
+    return f"{name} is an IP address; write the name of the interface that has it, such as eth0"
 
 
 def device(entry: Entry) -> str:

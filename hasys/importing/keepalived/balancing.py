@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections.abc import Mapping, Sequence
+from http import HTTPStatus
 from typing import Any
 
-from hasys.importing.keepalived import scripts
+from hasys.importing.keepalived import scripts, shutdown
 from hasys.importing.keepalived.blocks import Entry
 from hasys.importing.keepalived.ledger import Ledger
 from hasys.importing.keepalived.tracking import seconds
@@ -22,13 +24,17 @@ MOST = 64
 """Balancers of one address, as many as may stand in its ``after``."""
 _ALGORITHM, _WAY = ("lb_algo", "lvs_sched"), ("lb_kind", "lvs_method")
 _RETRIES = ("retry", "nb_get_retry")
+_STATUS_RANGE = re.compile(r"([1-5]\d\d)(?:-([1-5]\d\d))?", re.ASCII)
+_DEFAULT_STATUSES = "200-299"
+"""The statuses that keepalived accepts without a status_code. A check of hasys would accept redirections too."""
+_MOST_STATUSES = 32
 
 
 class Balancing:
     """Of one file, whose groups are made already."""
 
-    def __init__(self, made: Imported, ledger: Ledger, user: str) -> None:
-        self._made, self._ledger, self._user = made, ledger, user
+    def __init__(self, made: Imported, ledger: Ledger, user: str, read_script: shutdown.ScriptReader) -> None:
+        self._made, self._ledger, self._user, self._read_script = made, ledger, user, read_script
         self._servers = ledger.blocks("virtual_server")
         self._lists = {one.words[1]: one for one in ledger.blocks("virtual_server_group") if len(one.words) > 1}
         self._addresses = {
@@ -51,6 +57,9 @@ class Balancing:
             self._ledger.take_whole(one)
         for server in self._servers:
             self._ledger.take(server)
+            if self._checks_own_node(server):
+                self._monitor(server)
+                continue
             spec = self._spec(server)
             for address, port in self._fronts(server):
                 self._balancer(address, port, spec)
@@ -99,7 +108,48 @@ class Balancing:
 
         return value
 
+    def _checks_own_node(self, server: Entry) -> bool:
+        """Recognize a virtual server that is only a health check: each node's file names that node as the only real
+        server, and ``notify_down`` stops keepalived. A LoadBalancer would send all clients to the first node."""
+        reals, fronts = _reals(server), self._fronts(server)
+        if len(reals) != 1 or len(fronts) != 1 or self._peek(server)(("protocol",), "TCP").upper() != "TCP":
+            return False
+        setting = next((entry for entry in reals[0].inside if entry.name == "notify_down"), None)
+        if setting is None or _place(reals[0].words[1:], fronts[0][1])[1] != fronts[0][1]:
+            return False
+        found = shutdown.inspect(scripts.read(setting).command, self._read_script)
+        return found.stops_keepalived or bool(found.unreadable)
+
     # ------------------------------------------------------------ saying it
+    def _monitor(self, server: Entry) -> None:
+        ((address, port),), (real,) = self._fronts(server), _reals(server)
+        interval = seconds(self._ledger.value(server, "delay_loop"), 0.2)
+        for name in (*_ALGORITHM, *_WAY, "protocol", "persistence_timeout"):
+            self._ledger.find(server, name)
+        self._ledger.find(real, "notify_down")
+        check = self._server(server, real, interval).get("check", {})
+        spec = {key: check[key] for key in ("interval", "timeout", "failures") if key in check}
+        checked = check.get("port", port)
+        if "script" in check:
+            spec["script"] = check["script"]
+        elif (page := check.get("http")) is not None:
+            url = f"{'https' if page.get('tls') else 'http'}://127.0.0.1:{checked}{page.get('path', '/')}"
+            spec["http"] = {
+                "url": url,
+                "statuses": page.get("statuses", []),
+                **({"insecure": True} if page.get("tls") else {}),
+            }
+        else:
+            spec["tcp"] = {"port": checked, **check.get("tcp", {})}
+        group = self._addresses[address]["metadata"]["group"]
+        self._made.add("Monitor", f"port-{port}", {**spec, "on": "All", "action": "Failover"}, group)
+        self._made.note(
+            f"the only real server, {real.words[1]}, has a notify_down and is taken to be this node itself, so a"
+            " Monitor checks each node's own service and no LoadBalancer is made; the service must listen on"
+            f" {address} and 127.0.0.1. If it is another machine, remove notify_down and import again",
+            server.line,
+        )
+
     def _balancer(self, address: str, port: int, spec: Mapping[str, object]) -> None:
         ip = self._addresses[address]
         protocol = f"{spec['protocol']}-".lower() if "protocol" in spec else ""
@@ -179,12 +229,24 @@ class Balancing:
             ledger.leave_whole(more, "one page is asked for: a script can ask for more")
         for url in pages[:1]:
             ledger.take(url)
-            path, status = ledger.value(url, "path"), ledger.value(url, "status_code")
+            path = ledger.value(url, "path")
             if path.startswith("/") and len(path) < 2048:
                 page["path"] = path
-            if status.isdecimal() and 100 <= int(status) <= 599:
-                page["statuses"] = [int(status)]
+            page["statuses"] = self._statuses(url)
         return {**page, **({"tls": True} if checker.name == "SSL_GET" else {})}
+
+    def _statuses(self, url: Entry) -> list[int]:
+        """Return the union of all ``status_code`` lines, each of which lists statuses and ranges."""
+        accepted = set[int]()
+        for setting in (self._ledger.take(entry) for entry in url.inside if entry.name == "status_code"):
+            listed = accepted.union(*map(_statuses_in, setting.words[1:]))
+            if len(setting.words) < 2 or not all(map(_statuses_in, setting.words[1:])):
+                self._ledger.leave(setting, "expected statuses from 100 to 599, or ranges of them such as 200-299")
+            elif len(_shortened(listed)) > _MOST_STATUSES:
+                self._ledger.leave(setting, f"a check accepts at most {_MOST_STATUSES} statuses")
+            else:
+                accepted = listed
+        return _shortened(accepted or _statuses_in(_DEFAULT_STATUSES))
 
     def _script(self, checker: Entry) -> dict[str, object]:
         path, user = self._ledger.find(checker, "misc_path"), self._ledger.value(checker, "user") or self._user
@@ -219,6 +281,18 @@ class Balancing:
             f" from /etc/keepalived/keepalived.conf there. They are no LoadBalancer: {why}",
             self._servers[0].line,
         )
+
+
+def _statuses_in(word: str) -> set[int]:
+    """Return the statuses of ``200`` or ``401-403``, and none for any other word."""
+    found = _STATUS_RANGE.fullmatch(word)
+    return set(range(int(found[1]), int(found[2] or found[1]) + 1)) if found else set()
+
+
+def _shortened(statuses: set[int]) -> list[int]:
+    """Sort the statuses. If a check cannot list them all, keep those that HTTP defines."""
+    defined = statuses & set(map(int, HTTPStatus))
+    return sorted(defined if len(statuses) > _MOST_STATUSES and defined else statuses)
 
 
 def _reals(server: Entry) -> list[Entry]:

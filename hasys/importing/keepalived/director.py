@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from hasys.api.schema import formats
 from hasys.importing.keepalived.addresses import device as device_of
+from hasys.importing.keepalived.addresses import interface_fault
 from hasys.importing.keepalived.blocks import Entry
 from hasys.importing.keepalived.ledger import Ledger
 from hasys.importing.result import Imported, label, nodes_of
@@ -35,7 +36,7 @@ def add_group(made: Imported, ledger: Ledger, nodes: Sequence[str], interface: s
             ledger.take(own)
             whole = whole if formats.ip_prefix(own.name) else own.name
             device = device_of(own) or interface
-        device = "eth0" if formats.interface(device) else device
+        device = "eth0" if interface_fault(device) else device
         made.add("VirtualIP", label(f"ip-{address}", "ip"), {"address": whole, "interface": device}, group)
         made.note(
             f"{address} has no vrrp_instance: from now on it is on the Active node alone, on {device}: change"

@@ -12,6 +12,7 @@ from hasys.importing.keepalived.blocks import Entry
 from hasys.importing.keepalived.ledger import Ledger, same_instance
 from hasys.importing.keepalived.notifying import Notifying
 from hasys.importing.keepalived.preference import Preference
+from hasys.importing.keepalived.shutdown import ScriptReader
 from hasys.importing.keepalived.tracking import Tracking, seconds
 from hasys.importing.result import Imported, label
 
@@ -69,9 +70,17 @@ def _is_free(
 class Groups:
     """Makes the groups of a file."""
 
-    def __init__(self, made: Imported, ledger: Ledger, others: Mapping[str, Ledger], nodes: Sequence[str]) -> None:
+    def __init__(
+        self,
+        made: Imported,
+        ledger: Ledger,
+        others: Mapping[str, Ledger],
+        nodes: Sequence[str],
+        read_script: ScriptReader,
+    ) -> None:
         """``others``: the file as other nodes read it, where that differs; ``nodes``: as on the command line."""
         self._made, self._ledger, self._others, self._nodes = made, ledger, others, nodes
+        self._read_script = read_script
         self._addresses = Addresses(made, ledger)
         self._preference = Preference(made, ledger, others, nodes)
         defaults = next(iter(ledger.blocks("global_defs")), Entry(0, (), ""))
@@ -80,9 +89,9 @@ class Groups:
         self.interface = ledger.value(defaults, "default_interface") or _DEFAULT_INTERFACE
         self._refresh = seconds(ledger.value(defaults, "vrrp_garp_master_refresh"), 1)
 
-    def add(self, one: Together) -> None:
-        """The group with everything that is of it."""
-        nodes = self._preference.nodes(one.instances[0])
+    def add(self, one: Together, leading: Sequence[Entry]) -> None:
+        """Add the group and its resources. ``leading`` has the first instance of each group of the file."""
+        nodes = self._preference.nodes(one.instances[0], leading)
         self._preference.agree(one.instances)
         back = self._preference.failback(one.instances)
         spec: dict[str, object] = {"nodes": nodes, **({"failover": {"failback": {"quiet": back}}} if back else {})}
@@ -99,7 +108,7 @@ class Groups:
                         addresses.kernel_command(self._made, self._ledger, entry, kind, group, after)
         priority = nodes[0]["priority"]
         told: list[str] = []
-        tracking = Tracking(self._made, self._ledger, group, self.user)
+        tracking = Tracking(self._made, self._ledger, group, self.user, self._read_script)
         own = frozenset(name for instance in one.instances for name in self._interfaces(instance))
         for instance in one.instances:
             told += self._notifying.add(instance, group, after, priority)

@@ -21,9 +21,10 @@ class Preference:
     def __init__(self, made: Imported, ledger: Ledger, others: Mapping[str, Ledger], nodes: Sequence[str]) -> None:
         self._made, self._ledger, self._others, self._nodes = made, ledger, others, nodes
 
-    def nodes(self, instance: Entry) -> list[dict[str, Any]]:
+    def nodes(self, instance: Entry, leading: Sequence[Entry]) -> list[dict[str, Any]]:
         """The file's priority is that of the first node. Others have what the file says for them; else they come after
-        it, or before it when the file is that of a backup which is to give the group back."""
+        it, or before it when the file is that of a backup which is to give the group back. ``leading`` has the
+        first instance of each group of the file."""
         listed = nodes_of(self._nodes)
         own = _priority(self._ledger, instance)
         is_backup = self._ledger.value(instance, "state").upper() == "BACKUP"
@@ -32,17 +33,34 @@ class Preference:
         said = {name: _there(ledger, instance, own) for name, ledger in self._others.items()}
         if any(entry.name in ("nopreempt", "preempt_delay") for entry in instance.inside):
             is_backup = False  # both want the state BACKUP on every node
+        highest = self._highest_of_active_active(leading)
+        if highest is not None:
+            is_backup = own < highest
         for number, node in enumerate(listed):
             guess = own + number * (_STEP if is_backup else -_STEP)
             if "=" not in self._nodes[number]:
                 node["priority"] = said.get(node["name"]) or max(0, guess)
-        if is_backup and len(listed) > 1 and not any(said.values()):
+        guessed = len(listed) > 1 and not any(said.values())
+        if guessed and highest is not None:
+            self._made.note(
+                f"all instances have state BACKUP, so {listed[0]['name']} is preferred only where its priority is"
+                f" {highest}, the highest in the file; compare the priorities with the other nodes' files",
+                instance.line,
+            )
+        elif guessed and is_backup:
             self._made.note(
                 f"its state is BACKUP, so the other nodes come before {listed[0]['name']}; --node NAME=PRIORITY says it"
                 " otherwise",
                 instance.line,
             )
         return listed
+
+    def _highest_of_active_active(self, leading: Sequence[Entry]) -> int | None:
+        """Return the highest priority if all groups start as BACKUP and only their priorities tell them apart."""
+        if any(self._ledger.value(instance, "state").upper() == "MASTER" for instance in leading):
+            return None
+        priorities = {found for instance in leading if (found := _priority(self._ledger, instance)) is not None}
+        return max(priorities) if len(priorities) > 1 else None
 
     def agree(self, instances: Sequence[Entry]) -> None:
         """Of instances that move together the first one decides."""

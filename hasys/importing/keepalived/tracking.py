@@ -7,7 +7,8 @@ from collections.abc import Callable, Mapping
 from typing import TypeAlias
 
 from hasys.api.schema import formats
-from hasys.importing.keepalived import scripts
+from hasys.importing.keepalived import scripts, shutdown
+from hasys.importing.keepalived.addresses import interface_fault
 from hasys.importing.keepalived.blocks import Entry
 from hasys.importing.keepalived.ledger import Ledger
 from hasys.importing.result import Imported, label
@@ -26,8 +27,11 @@ def seconds(text: str, least: float, most: float = 3600.0) -> str:
 class Tracking:
     """The monitors of one group; what several instances of it track is watched once."""
 
-    def __init__(self, made: Imported, ledger: Ledger, group: str, script_user: str) -> None:
+    def __init__(
+        self, made: Imported, ledger: Ledger, group: str, script_user: str, read_script: shutdown.ScriptReader
+    ) -> None:
         self._made, self._ledger, self._group, self._user = made, ledger, group, script_user
+        self._read_script = read_script
         self._scripts = ledger.named("vrrp_script")
         self._processes = ledger.named("vrrp_track_process")
         self._watched: set[tuple[str, str]] = set()
@@ -80,6 +84,7 @@ class Tracking:
             run["user"] = user
         for note in script.notes:
             self._made.note(note, setting.line)
+        self._warn_of_shutdown(script, setting.line)
         timeout = seconds(self._ledger.value(definition, "timeout"), 0.1)
         return {
             "script": run,
@@ -87,6 +92,22 @@ class Tracking:
             **({"timeout": timeout} if timeout else {}),
             "failures": self._number(definition, "fall", 1),
         }
+
+    def _warn_of_shutdown(self, script: scripts.Script, line: int) -> None:
+        found = shutdown.inspect(script.command, self._read_script)
+        if found.stops_keepalived:
+            self._made.note(
+                "this check stops keepalived, which no longer moves the address, so NOTHING WILL FAIL OVER; make it"
+                " exit with status 1 instead",
+                line,
+            )
+            return
+        for path in found.unreadable:
+            self._made.note(
+                f"{path} cannot be read here; if it reports a failure by stopping keepalived, nothing will fail over"
+                " until it exits with status 1 instead",
+                line,
+            )
 
     def _process(self, definition: Entry) -> dict[str, object]:
         setting = self._ledger.find(definition, "process")
@@ -105,8 +126,8 @@ class Tracking:
     def _interface(self, tracked: Entry) -> None:
         if self._is_reversed(tracked):
             self._ledger.leave(tracked, "'reverse' cannot be said: a Monitor 'script' can")
-        elif formats.interface(tracked.name):
-            self._ledger.leave(tracked, formats.interface(tracked.name))
+        elif fault := interface_fault(tracked.name):
+            self._ledger.leave(tracked, fault)
         elif ("interface", tracked.name) not in self._watched:
             self._watched.add(("interface", tracked.name))
             spec = {"network": {"interfaces": [tracked.name]}, "interval": "1s", "failures": 1}
@@ -115,9 +136,11 @@ class Tracking:
             self._ledger.take(tracked)
 
     def _monitor(self, tracked: Entry, spec: Mapping[str, object], weight: str) -> None:
-        self._made.add("Monitor", label(tracked.name, "watch"), {**spec, **_ACTION}, self._group)
         words = tracked.words
         own = words[2] if words[1:2] == ("weight",) and len(words) > 2 else weight
+        # A positive weight attracts the address whenever the check succeeds, whereas Failover tries each node once.
+        action = {**_ACTION, "action": "Prefer"} if re.fullmatch(r"\+?0*[1-9]\d*", own, re.ASCII) else _ACTION
+        self._made.add("Monitor", label(tracked.name, "watch"), {**spec, **action}, self._group)
         if own not in ("", "0"):
             self._made.note(
                 "weights are not added up: where something tracked fails, the group moves to a node where it does not",

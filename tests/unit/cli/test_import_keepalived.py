@@ -357,7 +357,7 @@ def test_a_virtual_server_becomes_a_balancer_before_its_address() -> None:
     [
         ("TCP_CHECK { connect_timeout 3\n connect_port 8080 }", {"timeout": "3s", "port": 8080, "tcp": {}}),
         ("SMTP_CHECK { }", {"tcp": {"expect": "220"}}),
-        ("HTTP_GET { url { path / } }", {"http": {"path": "/"}}),
+        ("HTTP_GET { url { path / } }", {"http": {"path": "/", "statuses": [*range(200, 209), 226]}}),
         (
             'MISC_CHECK { misc_path "/opt/check.sh 10.0.0.1"\n misc_timeout 15\n user ops }',
             {"timeout": "15s", "script": {"command": ["/opt/check.sh", "10.0.0.1"], "user": "ops"}},
