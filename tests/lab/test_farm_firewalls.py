@@ -99,11 +99,11 @@ def test_all_nodes_serve_on_bridges_with_br_netfilter(tmp_path_factory: pytest.T
         for node in farm.nodes:
             node.ns.run(
                 "ip link set eth0 down; ip addr flush dev eth0; ip link set eth0 name port up;"
-                "ip link add eth0 address 02:00:00:00:00:0{0} type bridge mcast_snooping 0;"
+                f"ip link add eth0 address 02:00:00:00:00:0{node.number} type bridge mcast_snooping 0;"
                 "sysctl -qw net.ipv6.conf.eth0.accept_dad=0; ip link set port master eth0; ip link set eth0 up;"
-                "ip addr add 10.88.0.{0}/16 dev eth0; ip addr add fd88::{0}/64 dev eth0 nodad;"
+                f"ip addr add 10.88.0.{node.number}/16 dev eth0; ip addr add fd88::{node.number}/64 dev eth0 nodad;"
                 "sysctl -qw net.bridge.bridge-nf-call-iptables=1 net.bridge.bridge-nf-call-ip6tables=1;"
-                "nft flush ruleset".format(node.number)
+                "nft flush ruleset"
             )
             node.start()
             node.install()
