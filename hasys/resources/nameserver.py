@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -93,15 +94,32 @@ class Found:
     """Type of record -> what it says."""
     beside: Sequence[str]
     """The texts of the record beside it."""
+    may_be_wildcard: bool = False
+    """The name beside it seems to exist but has no stamp, as happens below a wildcard. A wildcard answers queries for
+    names that do not exist, and only an update can tell its records from real ones (RFC 2136, 1.1.3)."""
+    is_alias: bool = False
+    """The answer was a CNAME, and the zone may be unknown."""
 
     def stamp(self) -> Stamp | None:
         """None: nobody. Raises :class:`Unwritten`."""
-        if not self.beside:
+        if not self.beside or self.may_be_wildcard:
             return None
         found = _STAMP.fullmatch(self.beside[0]) if len(self.beside) == 1 else None
         if found is None:
-            raise Unwritten(f"the record beside it says {one_line(self.beside[0])[:60]!r}, which hasys never wrote")
+            raise _foreign_record(self.beside[0])
         return Stamp(int(found[1]), int(found[2]), found[3])
+
+
+class _PrerequisiteFailed(Unwritten):
+    """The server's records are not those that the update requires."""
+
+
+def _foreign_record(text: str) -> Unwritten:
+    return Unwritten(f"the record beside it says {one_line(text)[:60]!r}, which hasys never wrote")
+
+
+def _alias(server: str, name: str) -> Unwritten:
+    return Unwritten(f"{name} is an alias (CNAME) at {server}: delete that record, or name what it leads to")
 
 
 async def read(server: str, name: str, signer: Signer) -> Found:
@@ -124,7 +142,7 @@ def parse(server: str, name: str, said: str) -> Found:
     answers = re.split(r"^(?=;; ->>HEADER<<-)", said, flags=re.M)[1:]
     if len(answers) != len(_ASKED):
         raise Unwritten(f"{server} does not answer")
-    zone, found = "", dict[str, list[str]]()
+    zone, found, aliases, existing = "", dict[str, list[str]](), set[str](), set[str]()
     for kind, answer in zip(_ASKED, answers, strict=True):
         status, flags = _STATUS.search(answer), _FLAGS.search(answer)
         if status is not None and status[1] == "REFUSED":
@@ -135,13 +153,20 @@ def parse(server: str, name: str, said: str) -> Found:
             raise Unwritten(f"{server} does not have the zone of {name}")
         records = [(owner.rstrip(".").lower(), of, data.strip()) for owner, of, data in _RECORD.findall(answer)]
         if any(of in ("CNAME", "DNAME") for _, of, _ in records):
-            raise Unwritten(f"{name} is an alias (CNAME) at {server}: delete that record, or name what it leads to")
+            aliases.add(kind)
+            records = []  # they belong to the alias's target
+        if status[1] == "NOERROR" or kind in aliases:
+            existing.add(kind)
         if kind == "SOA":
             zone = next((owner for owner, of, _ in records if of == kind), "")
         found[kind] = [data for _, of, data in records if of == kind]
-    if not zone:
+    beside, is_alias = [_text(data) for data in found["TXT"]], "A" in aliases
+    may_be_wildcard = "TXT" in existing and not any(map(_STAMP.fullmatch, beside))
+    if is_alias and not may_be_wildcard:
+        raise _alias(server, name)
+    if not zone and not is_alias:
         raise Unwritten(f"{server} does not have the zone of {name}")
-    return Found(zone, {kind: found[kind] for kind in ("A", "AAAA")}, [_text(data) for data in found["TXT"]])
+    return Found(zone, {kind: found[kind] for kind in ("A", "AAAA")}, beside, may_be_wildcard, is_alias)
 
 
 async def replace(
@@ -149,11 +174,27 @@ async def replace(
 ) -> None:
     """If it is still as it was ``seen``. Raises :class:`Unwritten`."""
     await signer.check()
+    if not seen.may_be_wildcard:
+        await _send(server, update(server, name, seen, addresses, stamp, ttl), signer)
+        return
+    # Either neither name exists, or the addresses are real and the wildcard is below the name.
+    for real in ({"A": (), "AAAA": ()}, *(() if seen.is_alias else (seen.addresses,))):
+        with suppress(_PrerequisiteFailed):
+            assumed = Found(seen.zone, real, (), may_be_wildcard=True)
+            await _send(server, update(server, name, assumed, addresses, stamp, ttl), signer)
+            return
+    if seen.is_alias:
+        raise _alias(server, name)
+    raise _foreign_record(seen.beside[0]) if seen.beside else Unwritten(f"{server}: {_WHY['YXRRSET']}")
+
+
+async def _send(server: str, lines: Iterable[str], signer: Signer) -> None:
     signed = ["-k", signer.key] if signer.key else ["-g"] if signer.keytab else []
-    lines = "\n".join((*update(server, name, seen, addresses, stamp, ttl), ""))
-    code, said = await _run(["nsupdate", "-v", "-t", str(round(LIMIT)), *signed], signer.environment, lines)
+    words = ["nsupdate", "-v", "-t", str(round(LIMIT)), *signed]
+    code, said = await _run(words, signer.environment, "\n".join((*lines, "")))
     if code:
-        raise Unwritten(f"{server}: {_reason(said)}")
+        kind = _PrerequisiteFailed if re.search(r"update failed: [NY]XRRSET", said) else Unwritten
+        raise kind(f"{server}: {_reason(said)}")
 
 
 def update(
@@ -162,7 +203,10 @@ def update(
     """The lines for nsupdate: one message, which is carried out as a whole or not at all."""
     beside = f"{BESIDE}{name}"
     yield f"server {server}"
-    yield f"zone {seen.zone}."
+    if seen.zone:  # otherwise nsupdate looks it up
+        yield f"zone {seen.zone}."
+    if seen.may_be_wildcard:  # a server silently ignores a record that is added to a real alias
+        yield from (*_still(name, "CNAME", ()), *_still(beside, "CNAME", ()))
     for owner, kind, data in ((name, "A", seen.addresses["A"]), (name, "AAAA", seen.addresses["AAAA"])):
         yield from _still(owner, kind, data)
     yield from _still(beside, "TXT", [f'"{text}"' for text in seen.beside])
