@@ -15,7 +15,9 @@ _PATIENCE = 10.0
 
 def firewall(me: Member, *more: str) -> Finding | None:
     """What is found, with the line to type; None: neither runs here. ``more``: ports that this node needs too."""
-    ports = [f"{me.api_port}/tcp", f"{me.raft_port}/tcp", f"{me.lease_port}/udp", *more]
+    ports = [f"{me.api_port}/tcp", f"{me.raft_port}/tcp", f"{me.lease_port}/udp"]
+    ports += [f"{me.lease_port}/tcp"] if me.runs_groups else []  # replicated directories
+    ports = list(dict.fromkeys([*ports, *more]))
     if _said("firewall-cmd", "--state") == "running":
         closed = [port for port in ports if _said("firewall-cmd", f"--query-port={port}") != "yes"]
         wanted = " ".join(f"--add-port={port}" for port in [f"{DOOR_PORT}/tcp", *ports])

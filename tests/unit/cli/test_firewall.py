@@ -41,14 +41,14 @@ def test_closed_ports_are_named_with_the_line_that_opens_them(programs: Path, na
     write(programs / name, text)
     found = firewall(ME)
     assert found is not None
-    assert (found.state, found.found.endswith("keep the other members out: 7413/udp")) == (WARN, True)
+    assert (found.state, found.found.endswith("keep the other members out: 7413/udp, 7413/tcp")) == (WARN, True)
     assert name in found.mend
-    assert all(port in found.mend for port in ("7410/tcp", "7411/tcp", "7412/tcp", "7413/udp"))
+    assert all(port in found.mend for port in ("7410/tcp", "7411/tcp", "7412/tcp", "7413/udp", "7413/tcp"))
 
 
 @pytest.mark.parametrize(("name", "text"), [
     ("firewall-cmd", FIREWALLD.format(open="[123]")),
-    ("ufw", UFW.format(status="active", more="echo '7413/udp ALLOW Anywhere'")),
+    ("ufw", UFW.format(status="active", more="echo '7413 ALLOW Anywhere'")),
 ])  # fmt: skip
 def test_open_ports_are_well(programs: Path, name: str, text: str) -> None:
     write(programs / name, text)
