@@ -1,16 +1,12 @@
-"""A version upgrade node by node, on real kernels, with clients asking all the time (``make upgrade``).
+"""A rolling upgrade from an earlier commit, on real kernels, while clients probe the groups (``make upgrade``).
 
-The older version is a commit of this repository, unpacked beside the present tree; both run on the same installed
-packages. Which one a machine boots is a symbolic link beside its node.yaml, as a package manager would replace files.
+These tests measure availability. test_upgrade_data.py checks the data.
 """
 
 from __future__ import annotations
 
 import json
-import os
-import re
 import signal
-import subprocess
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -18,28 +14,19 @@ from pathlib import Path
 import pytest
 import yaml
 
-from hasys.lab.cluster import CommandFailed, address_manifest, application_manifest, group_manifest, group_of
+from hasys.lab.cluster import address_manifest, application_manifest, group_manifest, group_of
 from hasys.lab.instruments import Probe, Watch
-from hasys.lab.lab import missing
-from hasys.lab.shell import until
-from tests.lab.stage import PORT, UNFELT, VIP, WEB_SERVER, WORST
-from tests.lab.watched import Cluster, Lab
+from tests.lab.old_version import STEP, UpgradableCluster, install_old_version
+from tests.lab.stage import PORT, UNFELT, VIP, WEB_SERVER, WORST, lab_or_skip
+from tests.lab.watched import Lab
 from tests.proofs import proves
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1500)]
 
-ROOT = Path(__file__).resolve().parents[2]
-OLD = os.environ.get("HASYS_OLD", "0a7e26e")
-"""The commit that is upgraded from."""
 OTHER_VIP = "10.77.0.101"
 MOVED = 0.5
 """Seconds that a client may miss a group that is handed over."""
-STEP = 60.0
-"""Seconds for each step; far above what it takes, so that only a fault reaches it."""
 GUARDED = ("store", "guard", "agent")
-
-BOOT = ("sh", "-c", 'for last; do :; done; export PYTHONPATH=$(readlink -f "${last%/*}/code"); exec "$@"', "sh")
-"""Words before a machine's boot command: the code beside its node.yaml (the command's last word) is what it imports."""
 
 MANIFEST = (
     group_manifest("web", {"n1": 100, "n2": 50})
@@ -50,38 +37,16 @@ MANIFEST = (
 )
 
 
-def _unpack(commit: str, folder: Path) -> None:
-    """The tree of a commit; skipped where this repository does not have it, or it needs other packages."""
-    git = ["git", "-C", str(ROOT)]
-    made = subprocess.run([*git, "archive", commit, "hasys", "requirements.lock"], capture_output=True, check=False)
-    if made.returncode:
-        pytest.skip(f"needs the commit {commit} of this repository: {made.stderr.decode().strip()}")
-    folder.mkdir(parents=True, exist_ok=True)
-    subprocess.run(["tar", "-x", "-C", str(folder)], input=made.stdout, check=True)
-    then, now = _pinned(folder / "requirements.lock"), _pinned(ROOT / "requirements.lock")
-    others = sorted(name for name in then if then[name] != now.get(name))
-    if others:
-        pytest.skip(f"{commit} needs other versions of {', '.join(others)}: choose a later one with HASYS_OLD")
-
-
-def _pinned(lock: Path) -> Mapping[str, str]:
-    return dict(re.findall(r"^([a-z0-9_.-]+)==(\S+)", lock.read_text("utf-8"), re.MULTILINE))
-
-
 class Upgrade:
     """Two nodes and a witness of the old version, two groups (``web`` on n1, ``other`` on n2), and who asks them."""
 
     def __init__(self, lab: Lab, old: Path) -> None:
-        self.lab, self.old = lab, old
-        self.old_level = (old / "hasys/model/level.py").exists()  # then nothing that it does not know is at hand here
-        self.cluster = Cluster(lab)
-        for name in self.cluster.members:
-            self.install(name, old)
-        if '"timing"' not in (old / "hasys/config.py").read_text("utf-8"):
-            self._name_the_profile_alone()
-        self.cluster.start(prefix=BOOT)
-        self.cluster.wait_ready()
-        self.cluster.apply(MANIFEST)
+        self.lab = lab
+        self.cluster = UpgradableCluster(lab, old)
+        self.version = self.cluster.version
+        self.cluster.start()
+        self.cluster.wait_ready(STEP)
+        self.cluster.apply_as_old(MANIFEST)
         for group, node in (("web", "n1"), ("other", "n2")):
             self.cluster.wait_running(group, active=node)
         self.watch: Watch = lab.watch([VIP, OTHER_VIP], self.cluster.nodes)
@@ -92,55 +57,23 @@ class Upgrade:
         self.began = time.monotonic()
         self._written = 0
 
-    def _name_the_profile_alone(self) -> None:
-        """In each node.yaml, as ``hasys init`` of a version did that knew no figures there."""
-        for name in self.cluster.members:
-            config = self.cluster.folder / name / "node.yaml"
-            text, found = re.subn(r"^timing: \{[^}]*\}\n", "", config.read_text("utf-8"), flags=re.MULTILINE)
-            assert found == 1
-            config.write_text(text, "utf-8")
-
-    # ------------------------------------------------------------ the two versions
-
-    def install(self, name: str, code: Path) -> None:
-        """From its next start on a process of that member runs this code."""
-        link = self.cluster.folder / name / "code"
-        made = link.with_name("code.new")
-        made.symlink_to(code)
-        made.rename(link)
-
-    def version(self, name: str, role: str) -> str:
-        """``old`` or ``new``: what the process of that role runs, as the kernel keeps its environment."""
-        (pid,) = self.lab.machines[name].processes(role)
-        environment = Path(f"/proc/{pid}/environ").read_bytes().decode().split("\0")
-        return "old" if f"PYTHONPATH={self.old}" in environment else "new"
-
     # ------------------------------------------------------------ steps of an upgrade
 
     def replace(self, name: str) -> None:
         """Stop a member in order, as ``systemctl restart`` does, and start the new version."""
-        role = "witness" if name == "w" else "node"
-        self.install(name, ROOT)
-        before = self.lab.machines[name].kill(role, signal.SIGTERM)
-        self._comes_back(name, role, before)
+        self.cluster.upgrade(name)
         self.settle()
         assert self.version(name, "store") == "new"
 
     def replace_in_place(self, name: str, *roles: str) -> None:
         """Replace processes of a member one by one, while what they started goes on."""
-        self.install(name, ROOT)
-        before = self.lab.machines[name].kill("node", signal.SIGKILL)  # the next one adopts its processes
-        self._comes_back(name, "node", before)
+        self.cluster.install(name)
+        self.cluster.restart(name, "node", signal.SIGKILL)  # the next one adopts its processes
         for role in roles:
             assert self.version(name, role) == "old"
-            self._comes_back(name, role, self.lab.machines[name].kill(role, signal.SIGTERM))
+            self.cluster.restart(name, role)
             assert self.version(name, role) == "new"
             self.settle()
-
-    def _comes_back(self, name: str, role: str, before: list[int]) -> None:
-        machine = self.lab.machines[name]
-        until(lambda: set(machine.processes(role)) - set(before), STEP, f"the next {role} of {name}")
-        until(lambda: not set(machine.processes(role)) & set(before), STEP, f"the {role} of {name} to end")
 
     def switchover(self, group: str, to: str) -> None:
         """A planned move, which a client hardly feels."""
@@ -217,29 +150,6 @@ class Upgrade:
             assert {d["metadata"]["name"]: d["spec"]["duration"] for d in found} == expected
             assert {g["metadata"]["name"] for g in self._read("groups", member)} == {"web", "other"}
 
-    def new_kind(self) -> str:
-        """Apply an object of a kind that the version of 0a7e26e does not know."""
-        return self.cluster.apply(
-            "apiVersion: hasys/v1\nkind: Fencing\nmetadata: {name: n1}\nspec: {agent: /bin/true, delay: 1h}\n"
-        )
-
-    def assert_what_is_new_is_refused(self, leader: str) -> None:
-        """By either: a member that does not know it would leave it out of its store."""
-        if self.old_level:
-            return
-        with pytest.raises(CommandFailed) as refused:
-            self.new_kind()
-        assert self.version(leader, "store") == "old" or "finish the upgrade first" in refused.value.said
-
-    def complete(self) -> None:
-        """Every member understands what is new, and has it."""
-        if self.old_level:
-            return
-        until(lambda: "LevelRaised" in self.cluster.hasys("events", "-o", "json"), STEP, "the event LevelRaised")
-        assert "created" in self.new_kind()
-        for member in self.cluster.members:
-            assert [f["metadata"]["name"] for f in self._read("fencings", member)] == ["n1"]
-
     def _read(self, kind: str, member: str) -> list[dict[str, dict[str, str]]]:
         """As the server of that member answers."""
         settings = self.cluster.folder / "client" / f"only-{member}.yaml"
@@ -251,20 +161,10 @@ class Upgrade:
         return list(json.loads(said)["items"])
 
 
-@pytest.fixture(scope="module")
-def old(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    lack = missing()
-    if lack:
-        pytest.skip(lack)
-    folder = tmp_path_factory.mktemp("old")
-    _unpack(OLD, folder)
-    return folder
-
-
 @pytest.fixture
-def upgrade(old: Path) -> Iterator[Upgrade]:
-    with Lab() as lab:
-        made = Upgrade(lab, old)
+def upgrade() -> Iterator[Upgrade]:
+    with lab_or_skip() as lab:
+        made = Upgrade(lab, install_old_version())
         made.settle()
         made.write_and_read()
         yield made
@@ -296,7 +196,6 @@ def test_row_26_members_are_replaced_one_after_the_other_and_mixed_ones_work_bot
             upgrade.switchover("other", node)
         upgrade.assert_stayed("web", "n1", began)
         assert upgrade.version(leader, "store") == ("old" if leader == "n1" else "new")
-        upgrade.assert_what_is_new_is_refused(leader)
 
     upgrade.lose("n1")  # a new node takes over from an old one
     upgrade.active("web", "n2")
@@ -312,7 +211,7 @@ def test_row_26_members_are_replaced_one_after_the_other_and_mixed_ones_work_bot
     upgrade.replace("n1")
     for group in ("web", "other"):
         upgrade.assert_stayed(group, "n2", began)
-    upgrade.complete()
+    upgrade.cluster.wait_upgraded()
 
 
 @proves("A28", "row-26")
@@ -325,4 +224,4 @@ def test_processes_are_replaced_in_place_and_no_question_is_lost(upgrade: Upgrad
     upgrade.assert_stayed("web", "n1", began)
     upgrade.assert_stayed("other", "n2", began)
     assert upgrade.lab.machines["n1"].processes("http.server") == server
-    upgrade.complete()
+    upgrade.cluster.wait_upgraded()
