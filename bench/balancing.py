@@ -1,5 +1,5 @@
 """What a load balancer costs: connections to a server itself and through IPVS of a guest, one run (root, QEMU,
-../shared/vmlab as ``make vm-test``).
+the packages of ``make vm-test``).
 
     python -m bench.balancing [--rounds 5] [--json FILE]
 

@@ -1,4 +1,4 @@
-"""A replicated directory beside a volume of DRBD: two guests, one run (root, QEMU, ../shared/vmlab; ``make vm-test``).
+"""A replicated directory beside a volume of DRBD: two guests, one run (root, QEMU, the packages of ``make vm-test``).
 
     python -m bench.volumes [--rounds 5] [--only fdatasync] [--json FILE]
 

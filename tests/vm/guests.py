@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
-import importlib.util
 import ipaddress
 import json
 import os
@@ -24,7 +23,6 @@ from collections.abc import Mapping, Sequence
 from compileall import compile_dir
 from functools import cache, cached_property
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 from hasys.lab.cluster import hasys_command
@@ -34,13 +32,10 @@ from tests.etcds import Server
 from tests.lab.stage import IN_ETCD
 from tests.vm import gating, uml
 from tests.vm.steps import SOCKET
+from tests.vm.vmlab import image, qemu
 
 ROOT = Path(__file__).parents[2]
-VMLAB = Path(os.environ.get("HASYS_VMLAB", ROOT.parent / "shared" / "vmlab")) / "vmlab.py"
 BUILT = Path(os.environ.get("HASYS_VM_DIR", "/var/tmp/hasys-vm"))
-PACKAGES = ("nfs-kernel-server",)
-MODULES = ("fs/nfsd", "fs/nfs", "fs/lockd", "fs/nfs_common")
-"""What the guests have beside the packages and modules of the lab."""
 NET = "10.99.0"
 HOST, VIP = f"{NET}.254", f"{NET}.100"
 NODES = ("n1", "n2")
@@ -92,8 +87,6 @@ def missing() -> str:
         return "guests need root (a network namespace, taps)"
     if not shutil.which("qemu-system-x86_64"):
         return "QEMU is missing: apt-get install --no-install-recommends qemu-system-x86 mmdebstrap"
-    if not VMLAB.is_file():
-        return f"{VMLAB} is missing: the lab of guests lies beside the checkout"
     if ROOT.is_relative_to("/tmp"):
         return f"guests have a /tmp of their own, and would not see {ROOT}: clone it elsewhere"
     if lack := [program for program in gating.TOOLS if not shutil.which(program)]:
@@ -103,17 +96,6 @@ def missing() -> str:
     return ""
 
 
-@cache
-def vmlab() -> ModuleType:
-    spec = importlib.util.spec_from_file_location("vmlab", VMLAB)
-    assert spec is not None
-    assert spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
-    module._die_with_parent = as_a_machine  # type: ignore[attr-defined]
-    return module
-
-
 def as_a_machine() -> None:
     """In a new process: a session of its own, for the kernel shares processors between sessions; it ends with us."""
     os.setsid()
@@ -121,18 +103,11 @@ def as_a_machine() -> None:
     _LIBC.prctl(_PDEATHSIG, signal.SIGKILL)
 
 
-def built() -> ModuleType:
-    """The lab, with the tree that guests boot from. Needs this machine's network the first time."""
-    lab = vmlab()
-    made, contents = BUILT / "contents", " ".join((*PACKAGES, *MODULES))
-    if not made.exists() or made.read_text() != contents:
-        shutil.rmtree(BUILT, ignore_errors=True)
-        lab.KEEP = [*lab.KEEP, *MODULES]
-        lab.build(BUILT, packages=[*lab.PACKAGES, *PACKAGES])
-        made.write_text(contents)
+def built() -> None:
+    """Build the image that guests boot from. The first call needs access to a Debian mirror."""
+    image.ensure(BUILT)
     uml.build(BUILT)
     compile_dir(ROOT / "hasys", quiet=2)  # guests see it read-only, and would compile it at every start
-    return lab
 
 
 @cache
@@ -140,7 +115,7 @@ def accelerator() -> str:
     """``kvm``, or ``tcg`` where QEMU emulates processors."""
     known = BUILT / "accel"  # looking costs 8 s where KVM is there and does not work
     if not known.exists():
-        known.write_text(vmlab().probe(BUILT))
+        known.write_text(qemu.probe(BUILT))
     return known.read_text()
 
 
@@ -156,10 +131,9 @@ def new_guest(
     run = folder / "run"
     if light:
         return uml.Guest(BUILT, name, wires, disks, memory, run, shares, first, as_a_machine)
-    return vmlab().Guest(
-        BUILT, name, list(wires.values()), list(wires), disks=disks, mem=memory, accel=accelerator(), run=run,
-        shares=shares, init=first,
-        append="vml.state=/dev/vda no_timer_check",  # an emulated timer that is late is no broken one
+    return qemu.Guest(
+        BUILT, name, run, accelerator=accelerator(), taps=wires, disks=disks, shares=shares, memory=memory, init=first,
+        preexec=as_a_machine,
     )  # fmt: skip
 
 
@@ -260,7 +234,7 @@ class Stage:
     @cached_property
     def answers(self) -> Answers:
         """Who holds the address, from the first look on."""
-        return Answers({name: f"52:54:00:77:00:{i:02x}" for i, name in enumerate(NODES, 1)})
+        return Answers({name: qemu.mac(name, 0) for name in NODES})
 
     def _members(self, folder: Path) -> None:
         """What an administrator gives each machine."""

@@ -15,7 +15,8 @@ import pytest
 from hasys.lab.shell import run, until
 from hasys.modules.shelf import LIBRARY
 from tests.proofs import proves
-from tests.vm.guests import BOOT, BUILT, NET, NODES, SLOW, VIP, Stage, accelerator, built, missing
+from tests.vm.guests import BOOT, BUILT, NET, NODES, SLOW, VIP, Stage, accelerator, as_a_machine, missing
+from tests.vm.vmlab import qemu
 
 pytestmark = [
     pytest.mark.long,
@@ -68,13 +69,13 @@ class Offering(Stage):
                 file.truncate(64 << 20)
             run("mkfs.ext4", "-q", "-F", str(disk))
         drive = f"file={disk},format=raw,if=none,id=shared,file.locking=off"
-        made.cfg["extra"] = ["-drive", drive, "-device", "virtio-blk-pci,drive=shared"]
+        made.command += ["-drive", drive, "-device", "virtio-blk-pci,drive=shared"]
         return made
 
     def boot_all(self) -> None:
-        self.guests[CLIENT] = built().Guest(
-            BUILT, CLIENT, [f"{NET}.3/24"], [f"tap-{CLIENT}"], accel=accelerator(), run=self.folder / "run",
-            append="no_timer_check",
+        self.guests[CLIENT] = qemu.Guest(
+            BUILT, CLIENT, self.folder / "run", accelerator=accelerator(), taps={f"tap-{CLIENT}": f"{NET}.3/24"},
+            preexec=as_a_machine,
         )  # fmt: skip
         for guest in self.guests.values():
             guest.start()

@@ -15,8 +15,9 @@ from typing import Any
 import pytest
 
 from hasys.lab.shell import until
-from tests.vm.guests import BOOT, BUILT, MEMORY, READY, ROOT, built, missing
+from tests.vm.guests import BOOT, BUILT, MEMORY, READY, ROOT, accelerator, as_a_machine, built, missing
 from tests.vm.holder import TIMEOUT
+from tests.vm.vmlab import qemu
 
 pytestmark = [
     pytest.mark.long,
@@ -24,8 +25,6 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
 
-SEGMENT = 24_199
-"""Port of the guest's network, which nobody else is on."""
 SLACK = 3.0
 """Seconds that emulation may cost between an event in a guest and what is seen of it outside."""
 
@@ -34,13 +33,12 @@ SLACK = 3.0
 def guest(tmp_path: Path) -> Iterator[Any]:
     if lack := missing():
         pytest.skip(lack)
-    lab = built()
+    built()
     base = str(Path(sys.base_prefix).resolve())
     shares = [(str(ROOT), str(ROOT)), *([] if base.startswith("/usr") else [(base, base)])]
-    made = lab.Guest(
-        BUILT, "n1", ["10.99.1.1/24"], [SEGMENT], mem=MEMORY, accel=lab.probe(BUILT), run=tmp_path / "run",
-        shares=shares, append="no_timer_check",
-    )  # fmt: skip
+    made = qemu.Guest(
+        BUILT, "n1", tmp_path / "run", accelerator=accelerator(), shares=shares, memory=MEMORY, preexec=as_a_machine
+    )
     made.start()
     try:
         made.wait_boot(1, BOOT)
@@ -63,7 +61,7 @@ def deaths(guest: Any, folder: str) -> int:
 
 
 def barked(guest: Any) -> bool:
-    return "Initiating system reboot" in (guest.run / "n1.console").read_text(errors="replace")
+    return "Initiating system reboot" in guest.console.read_text(errors="replace")
 
 
 def test_without_anybody_who_keeps_it_open_the_kernel_pets_it_at_each_death(guest: Any) -> None:

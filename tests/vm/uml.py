@@ -1,7 +1,7 @@
 """A guest whose kernel is a process of this machine: Debian's User Mode Linux, which has DRBD 8.4 like any other.
 
 Programs in it run on the real processor, ten times faster than where QEMU emulates one. It is used as a guest of the
-lab (``vmlab.Guest``) and boots from the same tree. Its disks are files that keep their size. It has no watchdog.
+lab (``vmlab.qemu.Guest``) and boots from the same tree. Its disks are files that keep their size. It has no watchdog.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from typing import Any
 
 from hasys.lab.shell import run, until
 from tests.vm import gating
+from tests.vm.vmlab.qemu import mac
 
 PACKAGE, KERNEL = "user-mode-linux", "linux.uml"
 INIT = "vml/uml-init"
@@ -39,7 +40,6 @@ mount -t devtmpfs dev /dev
 mknod /dev/vda b 98 0; mknod /dev/vdb b 98 16; mknod /dev/vdc b 98 32
 for wire in /sys/class/net/vec*; do ip link set ${wire##*/} name eth${wire##*vec}; done
 stty -F /dev/ttyS0 raw -echo
-sed -i 's,^def port():,def port(): return "/dev/ttyS0"\\n\\ndef _port():,' /vml/guest-agent.py
 for word in $(cat /proc/cmdline); do case $word in
   uml.share=*) pair=${word#*=}; mkdir -p "${pair#*:}"; mount -t hostfs -o "ro,${pair%%:*}" none "${pair#*:}";;
   vml.init=*) first=${word#*=};;
@@ -73,13 +73,8 @@ def hurry(process: int) -> None:
     Path(f"/proc/{process}/autogroup").write_text("-10")
 
 
-def mac(name: str, wire: int) -> str:
-    """As the lab gives it to guests of QEMU."""
-    return f"52:54:00:77:{wire:02x}:{int(name[-1]):02x}"
-
-
 class Guest:
-    """As ``vmlab.Guest``, as far as tests of DRBD need it."""
+    """As ``vmlab.qemu.Guest``, as far as tests of DRBD need it."""
 
     def __init__(
         self, work: Path, name: str, wires: Mapping[str, str], disks: Sequence[str], memory: int, folder: Path,
@@ -103,6 +98,7 @@ class Guest:
             *(f"ubd{'abc'[n]}={disk}" for n, disk in enumerate(disks)),
             *(f"uml.share={source}:{place}" for source, place in shares),
             f"vml.name={name}", f"vml.init={first}", f"vml.ip={','.join(wires.values())}", "vml.state=/dev/vda",
+            "vml.port=/dev/ttyS0",
         ]  # fmt: skip
         self.proc: subprocess.Popen[bytes] | None = None
         self._hello: list[float] = []
