@@ -1,7 +1,10 @@
 # One word per task; `make help` lists them.
 VENV   := .venv
 BIN    := $(VENV)/bin
-APT    := python3-venv gcc python3-dev mount util-linux nftables libnftables1 iproute2 iputils-arping procps nginx-light keepalived e2fsprogs xfsprogs btrfs-progs systemd postgresql slapd haproxy bind9 bind9-dnsutils etcd-server
+# Every Debian package that `make test` needs. The suites of `make test-all` install their own.
+APT    := python3-venv gcc python3-dev git ca-certificates netbase curl mount util-linux nftables libnftables1 iproute2 \
+	iputils-arping procps nginx-light keepalived e2fsprogs xfsprogs btrfs-progs systemd postgresql slapd haproxy bind9 \
+	bind9-dnsutils etcd-server etcd-client fence-agents
 STAMP  := $(VENV)/.installed
 NODE   := $(VENV)/.node
 
@@ -28,8 +31,35 @@ demo: $(STAMP)  ## a whole cluster on this machine, with a failover to watch (ro
 page: $(STAMP) web  ## the same in the browser: pull the plugs there (root)
 	@$(BIN)/hasys demo --manager
 
-test: $(STAMP)  ## everything that CI runs (root); what a part says is shown when it has ended
+# Under these two targets an unexpected skip is a failure: see tests/skips.py.
+test test-all: export HASYS_STRICT_SKIPS := 1
+
+test: $(STAMP)  ## everything that CI runs, with a short test of every feature (root); a part's output appears when it ends
+	@sh tools/debian.sh $(APT) chromium-headless-shell
 	@$(MAKE) --no-print-directory --jobs=3 --output-sync=target SIDES=1 kernels fast sources
+	@$(MAKE) --no-print-directory overload
+
+SUITES := deep long matrix-etcd databases shares monitoring modules sdk ansible install-test vm-test \
+	lifecycle chaos disasters restarts silences endurance directories postgresql-faults \
+	sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips
+# The randomized suites run briefly here. docs/testing.md gives the lengths for a release.
+ARGS_lifecycle         := --minutes 4
+ARGS_chaos             := --minutes 2
+ARGS_disasters         := --minutes 2
+ARGS_restarts          := --times 12
+ARGS_silences          := --times 10
+ARGS_endurance         := --minutes 0.5
+ARGS_postgresql-faults := --minutes 2
+ARGS_linearize         := --minutes 1
+ARGS_linearize-etcd    := --minutes 1
+ARGS_kills             := --times 20
+ARGS_powercuts         := --times 10
+ARGS_fuzz              := --seconds 10
+
+test-all: export TIMES ?= 2
+test-all: $(STAMP)  ## every suite that `make test` leaves out, then a summary (root, hours); SUITES="deep long"
+	@sh tools/debian.sh $(APT)
+	@sh tools/suites.sh "$(MAKE)" $(SUITES)
 
 # Tests on real kernels wait a third of their time, so everything else runs beside them, and gives way to them.
 kernels:
@@ -58,7 +88,7 @@ layers: $(STAMP)  ## import-linter: who may import whom
 	@$(BIN)/lint-imports
 
 # What only computes comes last: at the end nothing else is left to use the time in which a test waits.
-FAST := tests/unit tests/conformance tests/chaos tests/security tests/fuzz tests/scenarios tests/sim
+FAST := tests/unit tests/compatibility tests/conformance tests/chaos tests/security tests/fuzz tests/scenarios tests/sim
 
 unit: $(STAMP)  ## pure logic and adapters, no root needed
 	@$(BIN)/pytest -q --durations=25 -n 2 --dist worksteal -m "not deep" $(FAST)
@@ -66,15 +96,24 @@ unit: $(STAMP)  ## pure logic and adapters, no root needed
 sim: $(STAMP)  ## the whole store in virtual time under every fault (long); ARGS="--minutes 10 --seed 1"
 	@$(BIN)/python -m tests.sim.store $(ARGS)
 
+sim-leases: $(STAMP)  ## the lease protocol in virtual time, in random histories (long)
+	@$(BIN)/python -m tests.sim.grants $(ARGS)
+
 histories: $(STAMP)  ## every simulation of `make unit` with thirty times as many histories (long); TIMES=30
 	@HASYS_TIMES=$(or $(TIMES),30) $(BIN)/pytest -q -n 2 --dist worksteal --timeout 0 tests/sim tests/scenarios $(ARGS)
 
 linearize: $(STAMP)  ## real stores under faults, history checked (long); ARGS="--minutes 10 --seed 1"
 	@$(BIN)/python -m tests.chaos.linearize $(ARGS)
 
+linearize-etcd: $(STAMP)  ## the same with etcd as the store (long); ARGS="--minutes 10 --seed 1"
+	@$(BIN)/python -m tests.chaos.linearize --etcd $(ARGS)
+
 fuzz: $(STAMP)  ## coverage-guided, every decoder (long); ARGS="--seconds 600 manifest lease"
 	@$(BIN)/pip install -qq --disable-pip-version-check --no-deps --require-hashes -r tests/fuzz/requirements.txt
 	@$(BIN)/python -m tests.fuzz $(ARGS)
+
+lifecycle: $(STAMP)  ## faults and operator commands in random order; no acknowledged write is lost (root, long); ARGS="--minutes 30 --seed 1"
+	@$(BIN)/python -m tests.lab.lifecycle $(ARGS)
 
 chaos: $(STAMP)  ## two and three faults at random on a live cluster (root, long); ARGS="--minutes 30 --seed 1"
 	@$(BIN)/python -m tests.lab.storm $(ARGS)
@@ -101,7 +140,7 @@ directories: $(STAMP)  ## random faults of the workers of replicated directories
 	@$(BIN)/python -m tests.directories.random $(ARGS)
 
 databases: $(STAMP)  ## real databases on a shared disk, killed and moved with a client writing (root, long); TIMES=20 MINUTES=60 SEED=1
-	@PYTHON="$(PYTHON)" VENV=$(VENV) APT="$(APT) mariadb-server curl" sh tools/setup.sh
+	@sh tools/debian.sh mariadb-server
 	@HASYS_TIMES=$(or $(TIMES),20) HASYS_MINUTES=$(or $(MINUTES),2) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/databases
 
 shares: $(STAMP)  ## clients of NFS and Samba while the files go to another node (root)
@@ -109,7 +148,7 @@ shares: $(STAMP)  ## clients of NFS and Samba while the files go to another node
 	@$(BIN)/pytest -q tests/shares
 
 monitoring: $(STAMP)  ## the alerts for Prometheus, judged by its own tool (root)
-	@PYTHON="$(PYTHON)" VENV=$(VENV) APT="$(APT) prometheus" sh tools/setup.sh
+	@sh tools/debian.sh prometheus
 	@$(BIN)/pytest -q tests/monitoring
 
 MODULES := hasys/modules/library/*/test.yaml
@@ -118,24 +157,37 @@ modules: $(STAMP)  ## modules with the real programs: installed by one command, 
 	@sh tools/debian.sh $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
 	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/modules $(ARGS)
 
+GUESTS := qemu-system-x86 mmdebstrap flex bison bc xz-utils
+
 modules-drbd: $(STAMP)  ## modules with their data on DRBD, in guests: killed, moved, powered off (root, QEMU, long); TIMES=5 ARGS="-k mariadb"
-	@sh tools/debian.sh $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
+	@sh tools/debian.sh $(GUESTS) $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
 	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/vm/test_modules.py $(ARGS)
 
 postgresql: $(STAMP)  ## copies of a PostgreSQL on real servers: every test, then random faults (root, long); ARGS="--minutes 10 --seed 1"
 	@sh tools/debian.sh faketime
 	@$(BIN)/pytest -q tests/postgresql
+	@$(MAKE) --no-print-directory postgresql-faults
+
+postgresql-faults: $(STAMP)  ## only those random faults (root, long); ARGS="--minutes 10 --seed 1"
 	@$(BIN)/python -m tests.postgresql.random $(ARGS)
 
+KERNELS := tests/lab tests/matrix tests/postgresql tests/directories
 LAB := $(BIN)/pytest -q --durations=25 -n 3 --dist loadfile --no-loadscope-reorder
 
 lab: $(STAMP)  ## real kernels in namespaces (root)
-	@$(LAB) -m "not long and not deep" tests/lab tests/matrix tests/postgresql tests/directories
+	@$(LAB) -m "(smoke or not (deep or long)) and not saturating" $(KERNELS)
+
+overload: $(STAMP)  ## the tests that saturate this machine; run nothing beside them (root)
+	@$(BIN)/pytest -q -m saturating tests/matrix
 
 deep: $(STAMP)  ## more of what 'make lab' shows: restarts, upgrades, systemd, operators without a majority (root, long)
-	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules
-	@$(LAB) -m deep tests/lab tests/matrix tests/postgresql tests/directories tests/sim tests/conformance $(ARGS)
-	@$(MAKE) --no-print-directory browser ARGS="-m deep $(ARGS)"
+	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient
+	@$(LAB) -m "deep and not long" $(KERNELS) tests/sim tests/conformance $(ARGS)
+	@$(MAKE) --no-print-directory browser MARKS=deep
+
+long: $(STAMP)  ## the tests marked long, one at a time: etcd, upgrades, two nodes, the matrix, large clusters (root, long)
+	@sh tools/debian.sh faketime
+	@$(BIN)/pytest -q --durations=25 -m long $(KERNELS) $(ARGS)
 
 two-nodes: $(STAMP)  ## every row of docs/two-nodes.md on real nodes (root, long); ARGS="-x"
 	@$(BIN)/pytest -q tests/lab/test_two_nodes.py tests/lab/test_two_arbiter.py tests/lab/test_two_alone.py $(ARGS)
@@ -146,8 +198,8 @@ observers: $(STAMP)  ## three nodes that vote and eight that only run groups (ro
 many-groups: $(STAMP)  ## 256 groups, and the node that has half of them is lost (root, long); ARGS="-x"
 	@$(BIN)/pytest -q -s tests/lab/test_many_groups.py $(ARGS)
 
-upgrade: $(STAMP)  ## an older version replaced node by node, with clients asking (root, long); HASYS_OLD=COMMIT ARGS="-x"
-	@$(BIN)/pytest -q -s tests/lab/test_upgrade.py $(ARGS)
+upgrade: $(STAMP)  ## an older version replaced node by node, with a database, a directory and the manager (root, long); HASYS_OLD=COMMIT ARGS="-x"
+	@$(BIN)/pytest -q -s tests/lab/test_upgrade.py tests/lab/test_upgrade_data.py $(ARGS)
 
 etcd: $(STAMP)  ## a cluster that keeps its state in etcd: engine, simulation, commands, chaos, faults and moves on real kernels (root, long)
 	@$(BIN)/pytest -q tests/conformance/test_etcd.py tests/sim/test_grants_etcd.py tests/unit/cli/test_etcd.py \
@@ -156,7 +208,6 @@ etcd: $(STAMP)  ## a cluster that keeps its state in etcd: engine, simulation, c
 	@$(MAKE) matrix-etcd
 
 matrix-etcd: $(STAMP)  ## the failover tests on a cluster that keeps its state in etcd (root, long); ARGS="-x"
-	@sh tools/debian.sh etcd-client
 	@HASYS_LAB_STORE=etcd $(BIN)/pytest -q tests/lab/test_failover_loss.py tests/lab/test_failover_processes.py \
 		tests/lab/test_public_network.py tests/matrix $(ARGS)
 
@@ -168,7 +219,8 @@ install-test: $(STAMP)  ## from bare Debian machines to a service, a database, a
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -s tests/install $(ARGS)
 
-vm-test: $(STAMP)  ## real boots, power cuts and a watchdog in guests of ../shared/vmlab (root, QEMU, half an hour)
+vm-test: $(STAMP)  ## real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)
+	@sh tools/debian.sh $(GUESTS) mariadb-server
 	@$(BIN)/pytest -q -s tests/vm $(ARGS)
 
 bench: $(STAMP)  ## failover beside keepalived and Pacemaker (root, long); ARGS="--runs 30"
@@ -249,7 +301,7 @@ $(BUILT): $(wildcard $(shell git ls-files web proto/hasys/manager 2>/dev/null))
 
 browser: $(STAMP) $(BUILT)  ## the page in a real browser, on a real cluster (root)
 	@sh tools/debian.sh chromium-headless-shell
-	@$(BIN)/pytest -q --durations=5 -m "not deep" tests/browser $(ARGS)
+	@$(BIN)/pytest -q --durations=5 -m "$(or $(MARKS),not deep)" tests/browser $(ARGS)
 
 pictures: $(STAMP) web  ## take the pictures of the web manager's manual anew (root)
 	@sh tools/debian.sh chromium-headless-shell

@@ -11,6 +11,8 @@ from hypothesis import HealthCheck, settings
 
 from tests import loops
 
+pytest_plugins = ["tests.skips", "tests.smoke"]
+
 settings.register_profile(
     "any-machine",
     deadline=None,

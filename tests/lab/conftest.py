@@ -14,9 +14,10 @@ from tests.lab.stage import VIP, Act, Stage, lab_or_skip, raise_stage
 from tests.lab.watched import Lab
 
 LONGEST_FIRST = (
-    "copied_database", "failover_loss", "failover_processes", "systemd", "no_majority", "policies", "public_network",
-    "renew", "two_nodes", "monitors", "shared_disk", "lab_demo", "processes", "member_change", "two_arbiter",
-    "node_run", "conditions", "telemetry", "two_alone",
+    "upgrade_data", "join", "two_arbiter", "copied_database", "failover_loss", "failover_processes", "far_copies",
+    "sites", "module_failover", "systemd", "no_majority", "policies", "public_network", "renew", "two_nodes",
+    "two_alone", "monitors", "shared_disk", "lab_demo", "processes", "member_change", "node_run", "conditions",
+    "telemetry", "database_on_shared_disk", "farm_cluster", "etcd",
 )  # fmt: skip
 """Files of more than a quarter of a minute: begun in this order, no worker has a long one left when the others end."""
 

@@ -41,17 +41,6 @@ def test_every_guarantee_is_proven_by_a_test() -> None:
     assert [promise for promise in promises if promise not in proofs()] == []
 
 
-def test_what_is_proven_is_shown_by_make_test_too() -> None:
-    deep = {
-        (path.relative_to(ROOT).as_posix(), test)
-        for folder in ("lab", "matrix")
-        for path in (ROOT / "tests" / folder).glob("test_*.py")
-        for test in re.findall(r"^@pytest\.mark\.deep\n(?:@.*\n)*def (\w+)", path.read_text("utf-8"), re.M)
-    }
-    assert deep
-    assert [id for id, found in proofs().items() if {(one.file, one.test) for one in found} <= deep] == []
-
-
 def test_the_page_of_proofs_is_what_the_marks_on_the_tests_say() -> None:
     assert PAGE.read_text("utf-8") == page(), "run: python -m tests.proofs"
 

@@ -1,0 +1,66 @@
+"""What the targets of the Makefile run, according to ``make --dry-run``."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+from collections.abc import Collection
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+
+ROOT = Path(__file__).parents[1]
+
+
+def _run(*command: str) -> str:
+    """Run a command without the settings that it would inherit from the make or pytest that runs this test."""
+    inherited = ("MAKE", "MFLAGS", "PYTEST_", "HASYS_", "ARGS", "SIDES", "SUITES", "MARKS")
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(inherited)}
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+@cache
+def dry_run(target: str) -> str:
+    """Return the commands of a target, including those of the targets that it calls."""
+    return _run("make", "--dry-run", target).replace("\\\n", " ")
+
+
+@dataclass(frozen=True)
+class PytestRun:
+    """One call of pytest."""
+
+    paths: tuple[str, ...]
+    expression: str
+    """The argument of ``-m``."""
+
+    def covers(self, file: str) -> bool:
+        return any(Path(file).is_relative_to(path) for path in self.paths)
+
+    def selects(self, file: str, marks: Collection[str]) -> bool:
+        """Return whether this call runs a test in that file with exactly these marks."""
+        names = {word: word in marks for word in re.findall(r"\w+", self.expression)}
+        return self.covers(file) and bool(eval(self.expression or "True", {}, names))
+
+    def collect(self, files: Collection[str]) -> list[str]:
+        """Return the node ids that this call selects from these files."""
+        chosen = sorted(filter(self.covers, files))
+        options = ("--collect-only", "-q", "-p", "no:cacheprovider", "-m", self.expression)
+        output = _run(sys.executable, "-m", "pytest", *options, *chosen) if chosen else ""
+        return [line for line in output.splitlines() if "::" in line]
+
+
+def pytest_runs(target: str) -> list[PytestRun]:
+    """Return the calls of pytest that a target makes."""
+    found = []
+    for line in dry_run(target).splitlines():
+        if "bin/pytest " in line:
+            words = shlex.split(line)
+            assert not any(word.startswith(("-k", "--ignore", "--deselect")) for word in words), f"unsupported: {line}"
+            expression = words[words.index("-m") + 1] if "-m" in words else ""
+            found.append(PytestRun(tuple(word for word in words if word.startswith("tests/")), expression))
+    return found

@@ -1,0 +1,41 @@
+"""With ``HASYS_STRICT_SKIPS=1``, which ``make test`` and ``make test-all`` set, an unexpected skip is a failure.
+
+Otherwise a missing package or privilege would silently remove tests from a green run.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator
+from fnmatch import fnmatchcase
+
+import pytest
+
+ALLOWED = {
+    "tests/browser/test_manual.py::*": "It writes the manual's screenshots, and only 'make pictures' asks for that.",
+    "tests/lab/test_etcd_apart.py::*two members-silently?": "Two members cannot tell which of them is cut off.",
+}
+"""The tests that may be skipped, as patterns of node ids, with the reasons."""
+
+
+def _fail_if_unexpected(report: pytest.TestReport | pytest.CollectReport) -> None:
+    if not report.skipped or hasattr(report, "wasxfail") or os.environ.get("HASYS_STRICT_SKIPS") != "1":
+        return
+    if not any(fnmatchcase(report.nodeid, pattern) for pattern in ALLOWED):
+        reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longrepr
+        report.outcome = "failed"
+        report.longrepr = f"unexpected skip ({reason}). Provide what the test needs, or list it in tests/skips.py."
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    _fail_if_unexpected(report)
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    report = yield
+    _fail_if_unexpected(report)
+    return report
