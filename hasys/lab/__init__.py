@@ -11,5 +11,6 @@ client live in namespaces of their own, named after the lab. Everything needs ro
 :mod:`hasys.lab.watch`    who holds an address: each machine asked by its MAC address (a process of its own)
 :mod:`hasys.lab.verdict`  pure: outage and two-holder judgement over what those two recorded
 :mod:`hasys.lab.cluster`  a hasys cluster in a lab
+:mod:`hasys.lab.forward`  a loopback port of the host that leads into a lab
 ========================  ==============================================================================
 """
