@@ -55,7 +55,7 @@ def status_error(group: str, statuses: Iterable[Status], is_served: bool) -> str
     phases = [view["phase"] for view in views]
     if not is_served and any(phase in _IN_TRANSITION for phase in phases):
         return f"{group} is still {phases}: {[view['reason'] for view in views]}"
-    if any(phase in _SERVING for phase in phases) != is_served:
+    if any(view["phase"] in _SERVING or view.get("heldBy") for view in views) != is_served:
         seen = "is served" if is_served else "gets no answer"
         return f"the client of {group} {seen}, and status says {phases}: {[view['reason'] for view in views]}"
     return ""

@@ -32,7 +32,7 @@ def run(
             for count, step in enumerate(_schedule(world, chance, script, seconds), start=1):
                 log(f"step {count}: {step.name}")
                 step.run(world, chance)
-                checks.check_data(world, checks.check_status(world))
+                steps.observe(world)
                 checks.check_one_holder(world, began)
         except (AssertionError, TimeoutError, LabError):
             if records is not None:
@@ -57,6 +57,9 @@ def _save_records(world: World, directory: Path) -> None:
         shutil.copy(file, directory)
     for file in data.glob("*/var-log-postgresql/*.log"):
         shutil.copy(file, directory / f"{file.parents[1].name}-{file.name}")
+    (directory / "alerts").write_text(
+        "".join(f"{one.subject} {one.reasons}\n" for one in world.manager.receiver.alerts)
+    )
     for node in world.powered(world.cluster.nodes):
         commands = (("status",), ("directory", "status"), ("get", "postgresqls"), ("events", "--limit", "300"))
         (directory / f"{node}.status").write_text("\n".join(world.output(node, *argv) for argv in commands))

@@ -19,14 +19,12 @@ from random import Random
 from hasys.lab.cluster import group_of, runs
 from hasys.lab.feed import Status
 from hasys.lab.shell import LabError, until
-from tests.lab.lifecycle import checks
+from tests.lab.lifecycle import checks, reports
 from tests.lab.lifecycle.checks import Violation, eventually
 from tests.lab.lifecycle.topologies import DR_NODE, DR_SITE
 from tests.lab.lifecycle.workloads import Directory, PostgreSQL, Workload
 from tests.lab.lifecycle.world import AnnouncedLoss, World
 
-OUTAGE = 20.0
-"""Seconds for which a total outage lasts: long enough that it must have raised an alert."""
 _OFFLINE_NUMBERS = 9 * 10**9
 _ANNOUNCED = re.compile(r"(\w+) starts [^;\n]*; (?:lost is everything after (\S+ \S+) UTC|.*unknown amount)")
 _HEALTHY_REPLICAS = {"Primary", "Writing", "InStep", "Following"}
@@ -107,7 +105,7 @@ def blackout(world: World, chance: Random) -> None:
     """Every member loses power, and they return in any order."""
     members = world.cluster.members
     _power_off(world, chance.sample(members, len(members)))
-    time.sleep(OUTAGE)
+    reports.expect_cluster_alert(world)
     _power_on(world, chance.sample(members, len(members)))
     restore(world, chance)
 
@@ -118,7 +116,7 @@ def majority_loss(world: World, chance: Random) -> None:
     status = world.leading_status()
     voters = [node["name"] for node in status["nodes"] if node["role"] != "Observer"] if status else []
     _power_off(world, chance.sample(voters, len(voters) - len(voters) // 2))
-    time.sleep(OUTAGE)
+    reports.expect_cluster_alert(world)
 
 
 # Commands. Their targets are random, so many of them are mistaken.
@@ -176,7 +174,7 @@ def manual_failover(world: World, chance: Random) -> None:
     until(lambda: (s := world.status(survivor)) and not s["cluster"]["quorum"], 30, "the survivor to notice")
     for group in groups:
         world.command(survivor, "failover", group, "--force", "--to", survivor, "--yes")
-    _observe(world)
+    observe(world)
     restore(world, chance)
 
 
@@ -188,6 +186,7 @@ def delete_and_apply(world: World, chance: Random) -> None:
     if (active := world.active(workload.name)) in ("n1", "n2"):
         world.command(active, "delete", "group", workload.name)
         world.command(active, "apply", "-f", "-", feed=workload.manifest(first_copy=active))
+        world.reported_until = 0.0  # A group that does not exist has no downtime.
         restore(world, chance)
 
 
@@ -255,12 +254,13 @@ def disaster(world: World, chance: Random) -> None:
     restore(world, chance)
     home = world.topology.home
     _power_off(world, chance.sample(home, len(home)))
+    reports.expect_cluster_alert(world)
     _recover_at_dr_site(world)
-    _observe(world)
+    observe(world)
     _power_on(world, chance.sample(home, len(home)))
     eventually(lambda: _members_not_ready(world.status(DR_NODE)), "the first site did not rejoin")
     _move_site(world, DR_NODE, chance.choice(("n1", "n2")))
-    _observe(world)
+    observe(world)
     restore(world, chance)
 
 
@@ -311,6 +311,7 @@ def restore(world: World, chance: Random) -> None:
     eventually(lambda: _repair(world), "the cluster did not become healthy", timeout=240)
     world.whole_at = time.time()
     checks.check_nothing_discarded(world)
+    reports.check_downtime(world)
 
 
 def _repair(world: World) -> str:
@@ -366,9 +367,11 @@ def _members_not_ready(status: Status | None) -> str:
     return ", ".join(f"{node['name']} is {node['state']}" for node in status["nodes"] if node["state"] != "Ready")
 
 
-def _observe(world: World) -> None:
-    """Apply the checks in the middle of a step."""
-    checks.check_data(world, checks.check_status(world))
+def observe(world: World) -> None:
+    """Check status, data and alerts. This follows every step, and some steps also do it halfway."""
+    serving = checks.check_status(world)
+    checks.check_data(world, serving)
+    reports.check_alerts(world, serving)
 
 
 def _standby(world: World, workload: Workload) -> str:

@@ -122,6 +122,7 @@ class _Files(Workload):
     def _service(self) -> dict[str, Any]:
         command = [sys.executable, "-IS", fileserver.__file__, self.path, str(7000 + self.host)]
         spec = {"after": ["data"], "run": {"command": command, "stopTimeout": "2s"}}
+        spec["restart"] = {"startTime": "300ms"}
         return self._object("Application", "service", spec)
 
     @staticmethod

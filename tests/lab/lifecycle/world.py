@@ -14,6 +14,7 @@ from hasys.lab.feed import Status
 from hasys.lab.shell import LabError
 from tests.lab.lifecycle.topologies import Topology
 from tests.lab.lifecycle.workloads import WORKLOADS, Workload, is_supported
+from tests.lab.manager import Manager
 from tests.lab.typist import Typed, typed
 from tests.lab.watched import Cluster, Lab
 
@@ -35,6 +36,7 @@ class World:
     cluster: Cluster
     topology: Topology
     workloads: Sequence[Workload]
+    manager: Manager
     log: Callable[[str], None]
     isolated: set[str] = field(default_factory=set)
     """The members that a partition separates from the others."""
@@ -44,6 +46,10 @@ class World:
     """The monotonic intervals in which a mistaken command allowed two sites to serve."""
     whole_at: float = field(default_factory=time.time)
     """The last wall-clock time at which every replica was known to be in sync."""
+    reported_until: float = 0.0
+    """The wall-clock time up to which the availability report has been checked. Zero skips the next comparison."""
+    unobserved: dict[str, float] = field(default_factory=dict)
+    """The seconds of each group that the report had declared as unobserved by then."""
     _quarantined: dict[tuple[str, str], tuple[str, set[int]]] = field(default_factory=dict)
 
     @property
@@ -149,4 +155,4 @@ def running_world(topology: Topology, kinds: Sequence[str], log: Callable[[str],
         cluster.apply("".join(workload.manifest() for workload in workloads))
         for workload in workloads:
             workload.start_clients()
-        yield World(cluster, topology, workloads, log)
+        yield World(cluster, topology, workloads, Manager(cluster), log)

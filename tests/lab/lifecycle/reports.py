@@ -1,0 +1,126 @@
+"""Compares the manager's alerts and its availability report with what the clients saw."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime
+from itertools import pairwise
+
+from tests.lab.lifecycle import client
+from tests.lab.lifecycle.checks import eventually
+from tests.lab.lifecycle.workloads import Workload
+from tests.lab.lifecycle.world import World
+from tests.lab.manager import Alert
+
+Interval = tuple[float, float]
+
+CLUSTER = ""
+"""The subject of alerts about the whole cluster."""
+CLUSTER_ALERT_WITHIN = 15.0
+GROUP_ALERT_WITHIN = 80.0
+"""Seconds. With a majority, the manager waits a minute before it reports a group that has raised no critical event."""
+TOLERANCE = 2.0
+"""Seconds by which the reported length of an outage may differ from its real length."""
+CLIENT_ERROR = client.TIMEOUT + 2 * client.INTERVAL
+"""Seconds by which the client can overestimate an outage, because it first waits for its timeout."""
+_RECOVERIES = ("GroupRecovered", "GroupRunning", "GroupDeleted", "MajorityRestored", "ClusterHeard")
+
+
+def open_alerts(messages: Iterable[Alert]) -> set[str]:
+    """Return the groups, and :data:`CLUSTER`, whose last news to the on-call contact was critical."""
+    subjects = set()
+    for event in (e for message in messages for incident in message.body["incidents"] for e in incident["events"]):
+        regarding = event.get("regarding", {})
+        if regarding.get("kind") not in ("Cluster", "Group"):
+            continue
+        subject = regarding["name"] if regarding["kind"] == "Group" else CLUSTER
+        if event["reason"] in _RECOVERIES:
+            subjects.discard(subject)
+        elif event["type"] == "Critical":
+            subjects.add(subject)
+    return subjects
+
+
+def expect_cluster_alert(world: World) -> None:
+    """The majority has just been lost."""
+    began = time.monotonic()
+    eventually(lambda: _unalerted(world, [CLUSTER]), "no critical alert arrived", CLUSTER_ALERT_WITHIN)
+    world.log(f"    critical alert after {time.monotonic() - began:.1f} s")
+
+
+def check_alerts(world: World, serving: Mapping[str, list[str]]) -> None:
+    """Every group that serves no client has an open critical alert, of its own or about the cluster."""
+    since, down = time.time(), [workload for workload in world.workloads if not serving[workload.name]]
+
+    def silent_outage() -> str:
+        return _unalerted(world, [workload.name for workload in down if not workload.serving_sites(since)])
+
+    eventually(silent_outage, "no critical alert arrived", GROUP_ALERT_WITHIN)
+
+
+def check_downtime(world: World) -> None:
+    """All groups serve. Each outage since the last call is in the availability report, with its real length."""
+    since, until = world.reported_until, time.time()
+
+    def errors(workload: Workload) -> Iterable[str]:
+        report = world.manager.report(workload.name)
+        reported = [_interval(one) for one in report.interruptions]
+        reported = [(max(begin, since), min(end, until)) for begin, end in reported if end > since and begin < until]
+        measured = outages([write.acknowledged for write in workload.writes().values()], since, until)
+        unknown = report.unobserved - world.unobserved.get(workload.name, 0.0)
+        return (f"{workload.name}: {error}" for error in downtime_errors(measured, reported, unknown))
+
+    def mismatch() -> str:
+        return "; ".join(error for workload in world.workloads for error in errors(workload))
+
+    if since:
+        eventually(mismatch, "the availability report did not match the client", timeout=20)
+    world.reported_until = until
+    world.unobserved = {workload.name: world.manager.report(workload.name).unobserved for workload in world.workloads}
+
+
+def outages(acknowledged: Iterable[float], since: float, until: float) -> list[Interval]:
+    """Return the pauses between acknowledgements that are too long for a healthy service."""
+    times = [since, *sorted(moment for moment in acknowledged if since < moment < until), until]
+    return [(earlier, later) for earlier, later in pairwise(times) if later - earlier > 5 * client.INTERVAL]
+
+
+def downtime_errors(measured: Sequence[Interval], reported: Sequence[Interval], unobserved: float = 0.0) -> list[str]:
+    """Describe each outage whose reported length is wrong.
+
+    Intervals that touch are one outage. A pause that is shorter than the tolerance need not be reported. Up to
+    ``unobserved`` seconds may be missing, because the report declares that it knows nothing about them.
+    """
+    errors = []
+    for begin, end in _merged([*measured, *reported]):
+        seen, told = (sum(b - a for a, b in side if begin <= a and b <= end) for side in (measured, reported))
+        shortfall = seen - told - TOLERANCE - CLIENT_ERROR
+        if told - seen > TOLERANCE or shortfall > unobserved:
+            moment = time.strftime("%T", time.gmtime(begin))
+            errors.append(f"at {moment} the client saw {seen:.1f} s of downtime, and the report has {told:.1f} s")
+        else:
+            unobserved -= max(0.0, shortfall)
+    return errors
+
+
+def _merged(intervals: Iterable[Interval]) -> list[Interval]:
+    merged: list[Interval] = []
+    for begin, end in sorted(intervals):
+        if merged and begin <= merged[-1][1]:
+            merged[-1] = merged[-1][0], max(end, merged[-1][1])
+        else:
+            merged.append((begin, end))
+    return merged
+
+
+def _interval(interruption: Mapping[str, str]) -> Interval:
+    begin = datetime.fromisoformat(interruption["begin"]).timestamp()
+    return begin, begin + float(interruption["lasted"].removesuffix("s"))
+
+
+def _unalerted(world: World, subjects: Iterable[str]) -> str:
+    alerted = open_alerts(list(world.manager.receiver.alerts))
+    missing = [] if CLUSTER in alerted else [subject or "the cluster" for subject in subjects if subject not in alerted]
+    last = [message.subject for message in world.manager.receiver.alerts[-3:]]
+    return f"{', '.join(missing)} is down; the last messages were {last}" if missing else ""

@@ -1,0 +1,64 @@
+"""The judgements of the life-cycle test, on made-up histories."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.lab.lifecycle.checks import status_error, unexcused
+from tests.lab.lifecycle.reports import CLUSTER, downtime_errors, open_alerts, outages
+from tests.lab.lifecycle.workloads import Write
+from tests.lab.lifecycle.world import AnnouncedLoss
+from tests.lab.manager import Alert
+
+
+def test_an_announced_loss_excuses_only_the_writes_within_it():
+    writes = {number: Write(number, number + 0.1) for number in range(10, 20)}
+    assert unexcused([1, 12, 15, 18], writes, [AnnouncedLoss("db", 14, 16)]) == [1, 12, 18]
+
+
+@pytest.mark.parametrize(
+    ("phases", "is_served", "agrees"),
+    [
+        (["Running"], True, True),
+        (["Running"], False, False),
+        (["Blocked"], True, False),
+        (["Blocked", "Running"], True, True),
+        (["Starting"], False, False),
+        ([], False, True),
+        ([], True, False),
+    ],
+)
+def test_status_must_agree_with_the_client(phases, is_served, agrees):
+    statuses = [{"groups": [{"name": "db", "phase": phase, "reason": ""}]} for phase in phases]
+    assert (status_error("db", statuses, is_served) == "") is agrees
+
+
+def test_outages_include_those_at_both_ends():
+    assert outages([5.0, 5.1, 9.0, 9.1], 0.0, 12.0) == [(0.0, 5.0), (5.1, 9.0), (9.1, 12.0)]
+
+
+@pytest.mark.parametrize(
+    ("measured", "reported", "unobserved", "is_wrong"),
+    [
+        ([(10, 30)], [(11, 31)], 0, False),
+        ([(10, 30)], [], 0, True),
+        ([(10, 30)], [(10, 20)], 0, True),
+        ([(10, 30)], [(10, 20)], 10, False),
+        ([(10, 30), (40, 60)], [(10, 20), (40, 50)], 10, True),
+        ([], [(10, 30)], 0, True),
+        ([(10, 11)], [], 0, False),
+        ([(10, 30)], [(40, 60)], 0, True),
+    ],
+)
+def test_each_outage_must_be_reported_with_its_length(measured, reported, unobserved, is_wrong):
+    assert bool(downtime_errors(measured, reported, unobserved)) is is_wrong
+
+
+def test_an_alert_is_open_until_its_recovery():
+    def message(grade, reason, kind, name):
+        event = {"type": grade, "reason": reason, "regarding": {"kind": kind, "name": name}}
+        return Alert(0.0, "", {"incidents": [{"events": [event]}]})
+
+    lost = [message("Critical", "MajorityLost", "Cluster", "demo"), message("Critical", "GroupDown", "Group", "db")]
+    assert open_alerts(lost) == {CLUSTER, "db"}
+    assert open_alerts([*lost, message("Normal", "MajorityRestored", "Cluster", "demo")]) == {"db"}
