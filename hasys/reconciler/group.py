@@ -144,6 +144,7 @@ class GroupReconciler:
         if self._told is None:
             await self._remove_strays()
         await self._tell_plan(wanted)
+        await self._clients.route_local(self._units.values(), retrying=wanted.attempt != self._attempt)
         self._retry(wanted)
         again: float | None = None
         if wanted.run:
