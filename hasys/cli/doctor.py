@@ -11,6 +11,7 @@ import click
 from rich.text import Text
 
 from hasys.cli import context, machine
+from hasys.cli.dataports import data_ports
 from hasys.cli.farroom import rounds
 from hasys.cli.firewall import firewall
 from hasys.cli.home import members_here
@@ -19,6 +20,7 @@ from hasys.cli.machine import BAD, GOOD, WARN, Finding
 from hasys.cli.nameservers import names
 from hasys.cli.output import output_option, print_all, print_json, print_table
 from hasys.cli.owners import owners
+from hasys.cli.savedrules import check_saved_rulesets
 from hasys.cli.ways import ways
 from hasys.config import NodeConfig
 from hasys.config.reading import load
@@ -79,6 +81,7 @@ def examine(path: Path | None) -> Iterable[Finding]:
     yield machine.libraries()
     yield machine.kernel()
     yield machine.nftables()
+    yield from check_saved_rulesets()
     yield machine.cgroups()
     yield machine.clock()
     yield from machine.network_managers()
@@ -109,7 +112,7 @@ def _node(config: NodeConfig) -> Iterable[Finding]:
     yield machine.addresses(config)
     yield machine.ports(config)
     copies = keeps_copies(config)
-    if (wall := firewall(config.me, *([f"{config.me.lease_port}/tcp"] if copies else []))) is not None:
+    if (wall := firewall(config.me, *data_ports(config))) is not None:
         yield wall
     if config.me.runs_groups:
         yield machine.fuse(needed=copies)
