@@ -170,6 +170,8 @@ class Resource:
     deleting: bool = False
     boot: int = 0
     """Of the node when it was reported (``boot_mark``); 0: not said."""
+    degraded: bool = False
+    """It runs, but clients may not be served; ``message`` says why."""
 
     @property
     def key(self) -> str:

@@ -125,6 +125,8 @@ def _settle(draft: Draft, name: str, verdict: Verdict) -> None:
     if verdict is None and group.assignment.node and is_outdated(group, draft.view):
         verdict = Phase.STARTING, f"{group.assignment.node} starts it"
     phase, reason = verdict or phase_of(group, moved=draft.moved(name))
+    if phase is Phase.RUNNING and (degraded := [r for r in group.resources if r.degraded and group.current(r)]):
+        phase, reason = Phase.DEGRADED, "; ".join(f"{r.name}: {r.message}" for r in degraded)
     entered = phase is not group.phase
     left = group.assignment.let_go(group.seen.may_hold)
     if (entered or phase not in _ON_ITS_WAY) and left != group.assignment and not group.deleting:

@@ -163,6 +163,7 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
         version=part.metadata.resource_version,
         deleting=part.metadata.HasField("deleting"),
         boot=status.boot,
+        degraded=status.degraded,
     )
 
 
