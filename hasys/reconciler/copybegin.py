@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping
 
 import anyio
 from anyio import to_thread
 
+from hasys.directories import bypass
 from hasys.directories.client import WorkerGone, command, connect
 from hasys.reconciler.copyaround import Around
-from hasys.resources import served
 from hasys.resources.cgroup import Cgroup
 from hasys.resources.output import pipe_of
 from hasys.resources.port import Temporary
@@ -21,12 +21,12 @@ NAME = "directories"
 """Of the workers' cgroups and output, beside the resources of their groups."""
 
 
-async def begin(around: Around, group: str, cgroup: Cgroup, paths: Sequence[str]) -> None:
-    """Returns when it listens. ``paths``: its directories. Raises ``Temporary``."""
+async def begin(around: Around, group: str, cgroup: Cgroup, paths: Mapping[str, Collection[str]]) -> None:
+    """Returns when it listens. ``paths``: its directories, each with its excluded paths. Raises ``Temporary``."""
     if cgroup.populated():
         raise Temporary("an earlier worker still waits for the disk of the directories")
-    if users := await to_thread.run_sync(served.openers, paths):
-        raise Temporary(f"{users}: end it, and let the group start what uses the directory")
+    if writers := await to_thread.run_sync(bypass.writers, paths):
+        raise Temporary(writers)
     try:
         pipe = pipe_of(around.outputs.file(group, NAME))
     except OSError as e:

@@ -289,7 +289,8 @@ class Kept:
     async def _run(self) -> None:
         """Until it ends."""
         if not Cgroup(self.cgroup).alive():
-            await begin(self._around, self.group, Cgroup(self.cgroup), [one.spec.path for one in self.directories()])
+            paths = {one.spec.path: tuple(one.spec.exclude) for one in self.directories()}
+            await begin(self._around, self.group, Cgroup(self.cgroup), paths)
         talking = connect(self._around.here.run_dir, self.group)
         async with talking as self._talk:
             await self._tell_settings()

@@ -8,95 +8,31 @@ from __future__ import annotations
 import grp
 import os
 import pwd
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from hasys.directories import exposure
+from hasys.directories import bypass, exposure
 from hasys.disks import users
-from hasys.disks.users import Sought, User
+from hasys.disks.users import Sought
 from hasys.fuse import mount
 from hasys.model import mounts
-from hasys.model.mounts import Mount
 
 LOOKED_AT = 200
 """Files whose owners are looked at."""
-NAMED = 3
-"""Most processes that a message names."""
 _OWN = frozenset({".hasys", "lost+found"})
-_OURS = "hasys"
-"""How the source of what hasys mounts begins, but for the read-only view."""
 
 
 def openers(paths: Sequence[str]) -> str:
-    """Who has something open there that he could write to behind the worker's back; "" nobody."""
-    here = {m.id: m for m in _table(Path(mounts.TABLE))}
-    for path in paths:
-        found = [user for pid in _processes() if (user := _opener(pid, path, here)) is not None]
-        if found:
-            return f"{path} is in use by {_named(found)}"
-        if found := _containers(path, tuple(here.values())):
-            return f"{path} is mounted in the container of {_named(found)}"
-    return ""
-
-
-def _containers(path: str, here: Sequence[Mount]) -> list[User]:
-    """The first process of each that has it, or a part of it, and would not see what a worker mounts there."""
-    above = [
-        m for m in here if f"{path}/".startswith(f"{m.point.rstrip('/')}/") and m.source.partition(":")[0] != _OURS
-    ]
-    if not above:
-        return []
-    seen = max(above, key=lambda m: len(m.point))
-    place = f"{seen.root.rstrip('/')}{path.removeprefix(seen.point.rstrip('/'))}/"
-    first: dict[str, int] = {}
-    for pid in sorted(_processes()):
-        with suppress(OSError):
-            first.setdefault(os.readlink(f"/proc/{pid}/ns/mnt"), pid)
-    first.pop(os.readlink("/proc/self/ns/mnt"), None)
-    found = []
-    for pid in first.values():
-        table = _table(Path(f"/proc/{pid}/mountinfo"))
-        inherited = (seen.point, seen.root) if _root(table) == _root(here) else None
-        if any(
-            m.writable
-            and m.device == seen.device
-            and f"{m.root.rstrip('/')}/".startswith(place)
-            and (m.point, m.root) != inherited
-            and not m.groups & seen.groups
-            for m in table
-        ):
-            found.append(pid)
-    return users.named(found)
-
-
-def _root(table: Sequence[Mount]) -> tuple[str, str] | None:
-    top = mounts.at(table, "/")
-    return None if top is None else (top.device, top.root)
-
-
-def _opener(pid: int, path: str, here: dict[int, Mount]) -> User | None:
-    folder = f"/proc/{pid}"
-    with suppress(OSError):
-        for link in (f"{folder}/cwd", *(f"{folder}/fd/{name}" for name in os.listdir(f"{folder}/fd"))):
-            if f"{os.readlink(link)}/".startswith(f"{path}/") and _writable(pid, link, here):
-                return next(iter(users.named([pid])), None)
-    return None
-
-
-def _writable(pid: int, link: str, here: dict[int, Mount]) -> bool:
-    """Not what lies in a read-only mount, nor in the file system of a worker that is dead."""
-    seen = users.seen(link)
-    if seen is None:
-        return False
-    own = here.get(seen.mount) or {m.id: m for m in _table(Path(f"/proc/{pid}/mountinfo"))}.get(seen.mount)
-    return own is not None and own.writable and own.type != "fuse.hasys"
+    """Name the processes and containers that could write there without going through a worker, or return ""."""
+    return bypass.openers(dict.fromkeys(paths, ()))
 
 
 def users_of(paths: Sequence[str], kill: bool) -> str:
     """Who uses the file systems that are served there; ``kill``: end them."""
-    devices = frozenset(m.device for m in _table(Path(mounts.TABLE)) if m.type == "fuse.hasys" and m.point in paths)
+    table = bypass.mount_table(Path(mounts.TABLE))
+    devices = frozenset(m.device for m in table if m.type == "fuse.hasys" and m.point in paths)
     sought = Sought(devices=devices)
     found = users.users(sought) or users.mapped(sought) if devices else []
     if kill:
@@ -104,7 +40,7 @@ def users_of(paths: Sequence[str], kill: bool) -> str:
         for user in found:
             if user.pid not in spared:
                 users.kill(user, None)
-    return _named(found)
+    return bypass.named(found)
 
 
 def abort(paths: Collection[str]) -> None:
@@ -162,18 +98,3 @@ def _called(ask: Callable[[int], Sequence[object]], number: int) -> str:
         return str(ask(number)[0])
     except KeyError:
         return "nobody"
-
-
-def _processes() -> Iterator[int]:
-    return (int(name) for name in os.listdir("/proc") if name.isdecimal() and int(name) != os.getpid())
-
-
-def _table(path: Path) -> tuple[Mount, ...]:
-    with suppress(OSError):
-        return mounts.parse(path.read_text("utf-8", "surrogateescape"))
-    return ()
-
-
-def _named(found: Sequence[User]) -> str:
-    more = f" and {len(found) - NAMED} more" if len(found) > NAMED else ""
-    return ", ".join(map(str, found[:NAMED])) + more
