@@ -45,6 +45,17 @@ def is_shown(path: str, hidden: bool) -> bool:
     return top is not None and not top.writable and (top.source == _SOURCE) == hidden
 
 
+def is_protected(path: str) -> bool:
+    """Return whether a mount of hasys keeps other programs from writing to the directory itself."""
+    return _ours(path) is not None
+
+
+def file_system(path: str) -> str:
+    """Return the type of the file system that is seen at the path."""
+    above = [m for m in reversed(_table()) if f"{path}/".startswith(f"{m.point.rstrip('/')}/")]
+    return max(above, key=lambda m: len(m.point)).type if above else ""
+
+
 def restore(path: str, hidden: bool) -> None:
     """After that. Who has files open for writing keeps them. Raises OSError."""
     if _ours(path, opened=True) is not None:

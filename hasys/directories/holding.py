@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import ast
 import os
 import sys
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from hasys.directories import exposure, forms, kernel
+from hasys.directories import custody, exposure, forms, kernel
 from hasys.directories.disk import Disk
 from hasys.directories.forest import Forest, root_id
+from hasys.directories.inspection import Finding
 from hasys.directories.life import Life, birth
 from hasys.directories.lists import ListsFile
 from hasys.directories.notes import FOLDER, NotesFile
@@ -32,6 +34,7 @@ ASIDE = 10 << 30
 """Bytes of a round that are packed here before they are sent: what else has changed goes out at once."""
 _FILES = ("notes", "lists", "shape")
 """In one of the directories, for all of the group."""
+_ROUND = "round"
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +57,8 @@ class AtSite:
     """The node whose time that is."""
     mixed: bool = False
     """It was being brought up to date: old and new files are mixed."""
+    modified: bool = False
+    """Another program has changed its files. ``mixed`` is set as well, so the replica does not start by itself."""
 
 
 def at_site(data_dir: Path, group: str) -> AtSite | None:
@@ -103,15 +108,19 @@ class Holding:
         self._remembered = known == Known(self._path)
         self.life = life_of(run_dir, settings.group)
         self._opened: dict[str, int] = {}
-        mounts = {}
+        self._mounts: dict[str, int] = {}
         with ExitStack() as undo:  # what stays open would keep the disk from being unmounted
             for one in directories:
-                self._opened[one.name], mounts[one.name] = exposure.take(one.path)
+                self._opened[one.name], self._mounts[one.name] = exposure.take(one.path)
                 undo.callback(os.close, self._opened[one.name])
             if known is not None and not os.path.exists(f"{self._path}/{FOLDER}/notes"):
                 self._bring_notes(known.path or self._path, self._opened[directories[0].name])
+            last_record = _last_record(f"{self._path}/{FOLDER}")
             self._scribe = Scribe(loop, failed)
             self._take(directories, self._scribe, undo)
+            shape = Path(f"/proc/self/fd/{self._folder}/shape")
+            self.custody = custody.Custody(run_dir, settings.group, directories, self._opened, undo)
+            self.custody.prepare(self._replicated(shape), last_record, self._is_idle())
             self.disks: dict[str, Disk] = {}
             for one in directories:
                 tree = Tree(self._opened[one.name], [os.fsencode(path) for path in one.exclude], root_id(one.name))
@@ -119,8 +128,8 @@ class Holding:
                 self.disks[one.name] = Disk(tree, loop, failed)
                 undo.callback(self.disks[one.name].close)
             self.forest = Forest(self.disks, differ)
-            self.copy = Copy(settings.node, self.life.name(mounts), self.forest, self.lists, self.notes)
-            self._look_at_shape(Path(f"/proc/self/fd/{self._folder}/shape"), left=known is not None and known.left)
+            self.copy = Copy(settings.node, self.life.name(self._mounts), self.forest, self.lists, self.notes)
+            self._look_at_shape(shape, left=known is not None and known.left)
             undo.pop_all()
 
     def _take(self, directories: Sequence[Directory], scribe: Scribe, undo: ExitStack) -> None:
@@ -154,13 +163,47 @@ class Holding:
         shape = repr(sorted((one.name, sorted(one.exclude), self._births[one.name]) for one in directories)).encode()
         if left or not file.exists() or file.read_bytes() != shape:
             if self.notes.known:
-                self.notes.write(replace(self.notes.notes, line=""), lambda: None)
+                notes = self.notes.notes
+                self.notes.write(replace(notes, line="", released=notes.released or left), lambda: None)
             self.lists.clear(partial(replace_file, file, shape))
+
+    def _replicated(self, shape: Path) -> Mapping[str, Collection[str]]:
+        """Return the directories that the previous worker held, by name, each with its excluded paths."""
+        if not self.notes.notes.copies.generation:
+            return {}
+        try:
+            return {name: exclude for name, exclude, _ in ast.literal_eval(shape.read_text("utf-8"))}
+        except (FileNotFoundError, SyntaxError, TypeError, ValueError):
+            return {one.name: () for one in self.settings.directories}
+
+    def _is_idle(self) -> bool:
+        """Return whether hasys has changed nothing since the last checkpoint."""
+        marks = self.lists.marks()
+        return bool(marks) and not self.notes.notes.joining and not any(True for _ in self.lists.since(marks[-1].name))
+
+    def invalidate(self, finding: Finding, then: Callable[[], None]) -> None:
+        """Make the next resync compare every file and quarantine what differs. Raises ``OSError``.
+
+        Call this before anything uses :attr:`copy`. ``then`` is called when the decision is durable.
+        """
+        self.life.end()
+        self.copy = replace(self.copy, life=self.life.name(self._mounts))
+        with suppress(FileNotFoundError):
+            os.unlink(_ROUND, dir_fd=self._folder)  # Applying a pending batch would declare the replica consistent.
+        notes = self.notes.notes
+        self.notes.write(replace(notes, line="", modified=notes.modified or finding.certain), lambda: None)
+        self.lists.clear(then)
+
+    @property
+    def roots(self) -> Mapping[str, int]:
+        """Return the open, writable directories by name."""
+        return self._opened
 
     def remember_state(self) -> None:
         """Of a copy that is not in step, on the node's own disk."""
         notes = self.notes.notes
-        state = AtSite(notes.until // 10**9, notes.clock, notes.joining) if notes.until or notes.joining else None
+        mixed = notes.joining or notes.modified
+        state = AtSite(notes.until // 10**9, notes.clock, mixed, notes.modified) if notes.until or mixed else None
         if state == self._state:
             return
         self._state, file = state, site_file(Path(self.settings.data_dir), self.settings.group)
@@ -172,7 +215,7 @@ class Holding:
 
     def collected(self) -> ParcelFile:
         """Rounds that another site sends: half of the free space is left for what they change."""
-        return ParcelFile(self._folder, "round", self._scribe, 0.5, sys.maxsize)
+        return ParcelFile(self._folder, _ROUND, self._scribe, 0.5, sys.maxsize)
 
     def packed(self, node: str) -> ParcelFile:
         """Rounds for the copy on a node at another site. The disk belongs to the application."""
@@ -199,6 +242,7 @@ class Holding:
 
     def distrust(self) -> None:
         """Others may have written to the copy: the next worker begins another life, and all files are compared."""
+        self.custody.lose()
         with suppress(FileNotFoundError):
             os.unlink("shape", dir_fd=self._folder)
         os.fsync(self._folder)
@@ -229,6 +273,12 @@ class Holding:
                     Path(self._outdated, FOLDER, name).unlink(missing_ok=True)
 
 
+def _last_record(metadata: str) -> int:
+    """Return when a worker last wrote the notes or the lists, in nanoseconds since the epoch."""
+    files = (Path(metadata, name) for name in ("notes", "lists"))
+    return max((file.stat().st_mtime_ns for file in files if file.exists()), default=0)
+
+
 def _write_in_place(folder: str) -> None:
     """btrfs writes elsewhere what is written again, for which a full disk has no room: not for new files in here."""
     fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -237,12 +287,13 @@ def _write_in_place(folder: str) -> None:
     os.close(fd)
 
 
-def let_go(data_dir: Path, run_dir: Path, group: str, paths: Iterable[str]) -> None:
+def let_go(data_dir: Path, run_dir: Path, group: str, paths: Collection[str]) -> None:
     """This node keeps no copy any more, and anybody may change its files: should it come back, all of it is compared.
     Raises OSError."""
     file = known_file(data_dir, group)
     known = _read(file) or next((Known(path) for path in paths if os.path.exists(f"{path}/{FOLDER}/notes")), None)
     if known is not None:
+        custody.release(run_dir, group, paths)
         private_folder(file.parent)
         replace_file(file, forms.written(replace(known, left=True)))
         life_of(run_dir, group).end()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+from dataclasses import replace
 from functools import partial
 from struct import Struct
 from zlib import crc32
@@ -51,6 +52,8 @@ class NotesFile:
 
     def write(self, notes: Notes, then: Done) -> None:
         """``then``: they are on the disk, and so is everything that the same scribe was asked for before."""
+        if notes.line:  # A resync has ended or the replica has begun to write, so it is part of a history again.
+            notes = replace(notes, modified=False, released=False)
         self.notes = notes
         self.known = True
         self._serial += 1

@@ -106,6 +106,10 @@ class Write:
     won: bool = False
     """See :attr:`hasys.model.copyset.Begin.won`."""
 
+    def is_refused(self, node: str, notes: Notes | None) -> bool:
+        """Return whether the replica was modified outside hasys and no user has chosen it in spite of that."""
+        return notes is not None and notes.modified and not (self.on_oath or self.copies.is_chosen(node))
+
 
 @dataclass(frozen=True, slots=True)
 class Answer:

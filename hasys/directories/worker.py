@@ -9,17 +9,19 @@ from __future__ import annotations
 import socket
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 from hasys import fastpath
-from hasys.directories import exposure, talk
+from hasys.directories import exposure, kept, talk
 from hasys.directories.agent import Agent, listening
 from hasys.directories.disk import BROKEN
 from hasys.directories.holding import Holding
+from hasys.directories.inspection import Finding
 from hasys.directories.links import Link, Signs, Unreached, accept
 from hasys.directories.mounts import Mounts
 from hasys.directories.secured import Secured, Short
@@ -33,6 +35,12 @@ AGAIN = 1.0
 """Seconds until a copy that could not be used is tried again."""
 REPORT = 1.0
 """Seconds between two looks at what the agent should know."""
+REGISTER_AGAIN = 30.0
+"""Seconds until a failed update of the quarantine index is retried."""
+SLOW_INSPECTION = 2.0
+"""Seconds after which the status shows that the replica is being inspected."""
+
+T = TypeVar("T")
 
 
 class Worker:
@@ -51,6 +59,7 @@ class Worker:
         self._writing: Writing | None = None
         self._signs: Signs | None = None
         self._trouble = ""
+        self._finding: Finding | None = None
         self._wanted: tuple[talk.Directory, ...] = ()
         """As the agent said last; the copy that is held may have others."""
         self._differs = False
@@ -70,6 +79,8 @@ class Worker:
     def run(self) -> int:
         """0: it was told to end, and has."""
         self._loop.run()
+        if self._holding is not None and not self._status:
+            self._holding.custody.finish()
         return self._status
 
     # ------------------------------------------------------------ the agent
@@ -144,13 +155,15 @@ class Worker:
 
     def _state(self) -> State:
         holding, writing = self._holding, self._writing
-        if holding is None:
+        if holding is None or self._receiver is None:
             return State(Role.IDLE, trouble=self._trouble)
         notes = holding.notes.notes if holding.notes.known else None
         held = holding.settings.directories
         if writing is None:
-            late = self._receiver.behind.trouble if self._receiver is not None and self._receiver.behind else ""
+            late = self._receiver.behind.trouble if self._receiver.behind else ""
             trouble = self._trouble or (late and f"the last round from the other site waits: {late}")
+            if notes is not None and notes.modified and not notes.joining:
+                trouble = trouble or _modified(holding.settings, self._finding)
             return State(Role.RECEIVING, holding.copy.life, notes, trouble, directories=held)
         copies, nodes = writing.standing()
         trouble, listed = self._trouble or writing.trouble, writing.listed()
@@ -193,16 +206,73 @@ class Worker:
             for directory in settings.directories:
                 exposure.show(directory.path, directory.hidden)
         except (Refused, OSError) as e:
-            paths = " and ".join(one.path for one in settings.directories)
-            self._trouble = str(e) if isinstance(e, Refused) else f"the disk of {paths}: {_mended(e)}"
-            self._loop.later(AGAIN, self._hold)
+            self._retry(e)
             return
-        self._trouble = ""
         self._mounts.begin()
-        self._receiver = Receiver(self._holding.copy, self._lost, self._holding.collected())
+        holding = self._holding
+        if holding.custody.is_doubtful:
+            self._loop.later(SLOW_INSPECTION, self._show_inspection)
+            self._in_thread(holding.custody.inspect, partial(self._inspected, holding))
+        else:
+            self._inspected(holding, None)
+
+    def _retry(self, error: Refused | OSError) -> None:
+        assert self._settings is not None
+        paths = " and ".join(one.path for one in self._settings.directories)
+        self._trouble = str(error) if isinstance(error, Refused) else f"the disk of {paths}: {_mended(error)}"
+        self._loop.later(AGAIN, self._hold)
+
+    def _in_thread(self, job: Callable[[], T], then: Callable[[T], None]) -> None:
+        """Run one step of taking the replica. If it fails, taking the replica is retried."""
+
+        def attempt() -> Callable[[], None]:
+            try:
+                return partial(then, job())
+            except (Refused, OSError) as e:
+                return partial(self._retry, e)
+
+        self._loop.work(attempt, lambda proceed: None if self._over else proceed())
+
+    def _show_inspection(self) -> None:
+        if self._receiver is None and not self._trouble:
+            self._trouble = "hasys is checking whether files changed while it was not running"
+            self._tell()
+
+    def _inspected(self, holding: Holding, finding: Finding | None) -> None:
+        """Record a finding durably. Only then may the watermark pass it."""
+        resume = partial(self._in_thread, holding.custody.resume, lambda _: self._receive(holding))
+        if finding is None:
+            return resume()
+        self._finding = finding
+        if not holding.notes.notes.released:  # After a group was deleted, its files are meant to be ordinary ones.
+            self._agent.say(talk.Event("ReplicaModified", str(finding)))
+        try:
+            return holding.invalidate(finding, resume)
+        except OSError as e:
+            return self._retry(e)
+
+    def _receive(self, holding: Holding) -> None:
+        self._look_at_views()  # The view may have disappeared during the inspection.
+        if self._over:
+            return
+        holding.custody.confirm()
+        self._trouble = ""
+        self._receiver = Receiver(holding.copy, self._lost, holding.collected())
         self._receiver.kept = self._kept
-        self._signs = Signs(settings.loss_timeout, self._holding.disks_below())
+        self._signs = Signs(holding.settings.loss_timeout, holding.disks_below())
+        self._remember_state()
+        self._register_kept()
         self._tell()
+
+    def _register_kept(self) -> None:
+        if self._holding is not None:
+            register = partial(kept.register, self._holding.settings, self._holding.roots)
+            self._loop.work(register, self._registered)
+
+    def _registered(self, error: str) -> None:
+        if error:
+            note(f"files that were set aside are not in the quarantine index yet: {error}")
+            self._loop.later(REGISTER_AGAIN, self._register_kept)
 
     def _kept(self, folders: Sequence[str]) -> None:
         """A join has set aside what only this copy had: somebody may want it."""
@@ -210,6 +280,7 @@ class Worker:
         paths = {one.name: one.path for one in held.settings.directories} if held is not None else {}
         found = [(paths.get(name, name), folder) for name, _, folder in (one.partition("/") for one in folders)]
         self._agent.say(talk.Event("FilesSetAside", " and ".join(f"{path}/{folder}" for path, folder in found)))
+        self._register_kept()
 
     def _look_at_views(self) -> None:
         """Nobody else may write to a copy that follows."""
@@ -225,6 +296,8 @@ class Worker:
             why = f"{paths} was unmounted or made writable, and others may have changed it: all files are compared"
             if self._receiver is not None:
                 self._receiver.failed(why)
+            else:
+                self._lost(why)
 
     def _failed(self, why: str) -> None:
         """The disk: what was not written back may be gone."""
@@ -234,6 +307,8 @@ class Worker:
             self._writing.failed(why)
         elif self._receiver is not None:
             self._receiver.failed(why)
+        else:
+            self._lost(why)
 
     def _lost(self, why: str) -> None:
         """This copy's life is over; the next worker begins another one."""
@@ -278,6 +353,8 @@ class Worker:
         if not holding.notes.known and order.copies.members.get(holding.copy.node):
             self._trouble = "there is no copy here, though the cluster knows of one: mount its disk"
             return
+        if order.is_refused(holding.copy.node, holding.notes.notes):
+            return  # The state says why.
         if receiver.behind is not None and receiver.behind.busy:
             self._order = order
             return
@@ -311,6 +388,14 @@ def _accepted(sock: socket.socket, settings: Settings) -> Secured | str:
         return accept(sock, settings, tuple(settings.peers))
     except Unreached as e:
         return str(e)
+
+
+def _modified(settings: Settings, finding: Finding | None) -> str:
+    """Explain why a modified replica does not serve."""
+    return (
+        f"{finding or 'files changed while hasys did not protect them'}; it is resynced when the group runs on another "
+        f"node, or use these files with 'hasys failover {settings.group} --force --accept-loss --to {settings.node}'"
+    )
 
 
 def _mended(error: OSError) -> str:

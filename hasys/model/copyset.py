@@ -53,6 +53,10 @@ class CopySet:
         """May the group start there?"""
         return node in self.members and node in (*self.whole({node: life}), self.permitted)
 
+    def is_chosen(self, node: str) -> bool:
+        """Return whether a user has declared that the replica on this node counts, whatever its state."""
+        return self.permitted == node and self.members == {node: ""}
+
     def permitting(self, node: str, lives: Mapping[str, str]) -> CopySet:
         """Let a member begin that is not whole. Only when no whole copy was heard for one failover bound."""
         if node not in self.members:
@@ -93,6 +97,10 @@ class Notes:
     """A copy that is behind is as the writer's was at this time, in nanoseconds since 1970; 0: it never was."""
     clock: str = ""
     """The node whose time that is."""
+    modified: bool = False
+    """Another program changed files while hasys did not protect them. The replica serves only if a user says so."""
+    released: bool = False
+    """The group was deleted or the node left it, so the directories have been ordinary ones since."""
 
     def newest(self, record: CopySet) -> CopySet:
         """The set as this copy or the store knows it. What was decided without the store is over once that went on: of

@@ -48,6 +48,8 @@ LEFT = 1.0
 """Seconds after which a killed worker that still waits for its disk is left behind."""
 ENDS = 60.0
 """Seconds for a worker to bring the other copies up to date after the unmount."""
+_REPORTED = frozenset({"FilesSetAside", "CopyOutdated", "ReplicaModified"})
+"""The events of a worker that become events of the cluster."""
 
 
 class Kept:
@@ -212,11 +214,16 @@ class Kept:
         elif state.role == Role.RECEIVING:
             group = self._around.cache.groups.get(self.group)
             known = copyset_of(group.status.directories) if group is not None else CopySet()
+            around, won = self._around, self._around.won(self.group)
+            sworn, lost = around.sworn(self.group) and not won, copytalk.lost(around.cache, around.here.node)
+            order = talk.Write(known, self._epoch, sworn, lost, around.here.keeps, won)
+            if order.is_refused(around.here.node, state.notes):
+                self._over = state.trouble or "the replica on this node was modified outside hasys"
+                self._changed()
+                return
             self._ordered = True
             try:
-                around, won = self._around, self._around.won(self.group)
-                sworn, lost = around.sworn(self.group) and not won, copytalk.lost(around.cache, around.here.node)
-                await talking.say(talk.Write(known, self._epoch, sworn, lost, around.here.keeps, won))
+                await talking.say(order)
             except WorkerGone:
                 self._ordered = False
         elif state.role != Role.IDLE:
@@ -333,7 +340,7 @@ class Kept:
                     log.info("%s: %s: %s", self.group, message.kind, message.text)
                 self._comparison.hear(message.text)
                 self._changed()
-                if message.kind in ("FilesSetAside", "CopyOutdated") and (directories := self.directories()):
+                if message.kind in _REPORTED and (directories := self.directories()):
                     self._around.reporter.event(message.kind, ref_of(directories[0]), 0, message.text)
                 if message.kind == "DirectoriesEnded":
                     self.trouble = message.text

@@ -39,17 +39,18 @@ def copies_of(
         own, seen = told.get(node), others.get(node)
         known = view.nodes.get(node) if view is not None else None
         lost = known is not None and view is not None and condition_of(known, view).lost
+        modified = own is not None and own.directory.notes.modified
         answer = api.CopyView(node=node)
         if node == record.writer and own is not None and own.state == "Writing" and not lost:
             answer.state = "Writing"
-        elif node in record.members:
+        elif node in record.members and (lost or own is None or not _is_unusable(own, record.members[node])):
             answer.state = "InStep"
-        elif seen is not None and seen.far and seen.HasField("until"):
+        elif seen is not None and seen.far and seen.HasField("until") and not modified:
             answer.state, answer.why = "Following", "its node is lost" if lost else seen.why
             _add_age(answer, seen, now)
         elif lost or own is None:
             answer.state, answer.why = "Behind" if record.members else "Unknown", "its node is lost" if lost else ""
-        elif own.state == "Broken":
+        elif own.state == "Broken" or (modified and not own.directory.notes.joining):
             answer.state, answer.why = "Broken", own.message
         elif not record.members:
             answer.state = "Unknown"
@@ -60,6 +61,11 @@ def copies_of(
             answer.why = answer.why or ("" if in_order else seen.why) or _stranger(writer, own)
             _add_progress(answer, seen, writer.directory.listed if writer is not None else 0)
         yield answer
+
+
+def _is_unusable(own: pb.CopyStatus, life: str) -> bool:
+    """Return whether a member of the in-sync set, which names it with ``life``, reports that it cannot serve."""
+    return own.state == "Broken" or (own.directory.notes.modified and own.directory.life != life)
 
 
 def _stranger(writer: pb.CopyStatus | None, own: pb.CopyStatus | None) -> str:

@@ -1,0 +1,142 @@
+"""Tracks whether hasys has been the only writer of a replica.
+
+The read-only view protects a replica for as long as it stays mounted, even while no worker runs. A worker that finds
+the view missing, as after a reboot, inspects the replica before it reports it. A worker that finds the view in place
+does not, so neither a failover nor a restart of hasys waits for an inspection.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from hasys.directories import bypass, exposure, watermark
+from hasys.directories.inspection import STALL, Finding, cutoff, inspect
+from hasys.directories.notes import FOLDER
+from hasys.directories.talk import Directory
+from hasys.directories.watermark import Heartbeat, Watermark
+from hasys.files import private_folder
+from hasys.model.errors import Refused
+
+_ORDERED = frozenset({"ext3", "ext4", "xfs"})
+"""File systems whose journal commits metadata in the order of the changes."""
+_OPEN = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+
+
+@dataclass(frozen=True, slots=True)
+class _Part:
+    """One directory of the replica."""
+
+    directory: Directory
+    root: int
+    metadata: int
+    """Its open ``.hasys`` directory."""
+    ordered: bool
+
+
+class Custody:
+    """The custody of one replica, from the start of a worker to its end."""
+
+    def __init__(
+        self, run_dir: Path, group: str, directories: Sequence[Directory], roots: Mapping[str, int], undo: ExitStack
+    ) -> None:
+        """Create this before the view is mounted. ``roots`` are the open directories by name. Raises ``OSError``."""
+        self._flag = _flag(run_dir, group)
+        self._parts = []
+        for one in directories:
+            metadata = os.open(FOLDER, _OPEN, dir_fd=roots[one.name])
+            undo.callback(os.close, metadata)
+            self._parts.append(_Part(one, roots[one.name], metadata, exposure.file_system(one.path) in _ORDERED))
+        self._heartbeat = Heartbeat(part.metadata for part in self._parts)
+        self._inspected: dict[str, Collection[str]] = {}
+        self._idle = False
+        self._last_record = 0
+
+    def prepare(self, replicated: Mapping[str, Collection[str]], last_record: int, idle: bool) -> None:
+        """Decide what must be inspected, in a way that survives the death of this worker. Raises ``OSError``.
+
+        ``replicated`` has the directories that belonged to the replica when a worker last held it, each with the paths
+        that were excluded then. ``last_record`` is when a worker last wrote its notes or lists, and ``idle`` says that
+        they show no change since the last checkpoint.
+        """
+        self._idle, self._last_record = idle, last_record
+        boot = watermark.current_boot().id
+        for part in self._parts:
+            if part.directory.name not in replicated:
+                watermark.advance(part.metadata, boot)
+                continue
+            if not exposure.is_protected(part.directory.path):
+                self._raise_flag()
+            if watermark.read(part.metadata) is None:  # An earlier release wrote this replica.
+                watermark.write(part.metadata, Watermark(last_record, last_record))
+        if self._flag.exists():
+            self._inspected = dict(replicated)
+
+    def inspect(self) -> Finding | None:
+        """Find a change of another program. Call this in a thread, once the view is mounted.
+
+        Raises :class:`Refused` while a program can still write past the view, and ``OSError``.
+        """
+        findings, boot = list[Finding | None](), watermark.current_boot()
+        parts = [part for part in self._parts if part.directory.name in self._inspected]
+        # The agent has checked this too, but a service that starts at boot may have come in between.
+        if writers := bypass.writers({part.directory.path: part.directory.exclude for part in parts}):
+            raise Refused(writers)
+        for part in parts:
+            one, mark = part.directory, watermark.read(part.metadata) or Watermark(self._last_record, self._last_record)
+            if self._idle and not mark.final and mark.highest < self._last_record <= mark.highest + STALL:
+                mark = replace(mark, highest=self._last_record, last=self._last_record)  # The checkpoint came last.
+            limit = cutoff(mark, boot, idle=self._idle, ordered=part.ordered)
+            findings.append(inspect(one.path, part.root, {*one.exclude, *self._inspected[one.name]}, limit))
+        return max(filter(None, findings), key=lambda finding: finding.rank, default=None)
+
+    def resume(self) -> None:
+        """Accept the replica as it is. Call this in a thread, once a finding is durable. Raises ``OSError``."""
+        self._heartbeat.start()
+        for part in self._parts:
+            if not part.ordered:
+                os.fsync(part.metadata)
+
+    @property
+    def is_doubtful(self) -> bool:
+        """Return whether the replica needs an inspection."""
+        return bool(self._inspected)
+
+    def confirm(self) -> None:
+        """Record that the next worker needs no inspection unless the view disappears."""
+        self._flag.unlink(missing_ok=True)
+
+    def lose(self) -> None:
+        """Record that the view has disappeared, so that the next worker inspects the replica."""
+        self._heartbeat.stop()
+        self._raise_flag()
+
+    def finish(self) -> None:
+        """Record that this worker has made its last change."""
+        self._heartbeat.finish()
+
+    def _raise_flag(self) -> None:
+        private_folder(self._flag.parent)
+        self._flag.touch()
+
+
+def release(run_dir: Path, group: str, paths: Iterable[str]) -> None:
+    """Record the exact moment at which the directories become ordinary ones. No worker may be running."""
+    if _flag(run_dir, group).exists():
+        return
+    for path in paths:
+        with suppress(OSError), ExitStack() as opened:
+            if exposure.is_protected(path):
+                root, _ = exposure.take(path)
+                opened.callback(os.close, root)
+                metadata = os.open(FOLDER, _OPEN, dir_fd=root)
+                opened.callback(os.close, metadata)
+                watermark.advance(metadata, watermark.current_boot().id, final=True)
+
+
+def _flag(run_dir: Path, group: str) -> Path:
+    """Return the file that exists while an inspection is due. A reboot removes it, but also removes the view."""
+    return run_dir / "directories" / f"{group}.unprotected"

@@ -1,0 +1,35 @@
+"""Lists the files that resyncs have set aside in the node's quarantine index."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Mapping
+from pathlib import Path
+
+from hasys.directories.notes import FOLDER
+from hasys.directories.talk import Settings
+from hasys.quarantine import Origin, Quarantine
+
+_PREFIX = "kept-"
+_REASON = "a resync replaced files that hasys could not prove to exist on another node"
+_registering = threading.Lock()
+
+
+def register(settings: Settings, roots: Mapping[str, int]) -> str:
+    """Record each ``.hasys/kept-*`` directory that the index lacks, and return what failed, or "".
+
+    This includes those that a crash or an earlier release left. ``roots`` are the open directories by name. Call this
+    in a thread.
+    """
+    quarantine = Quarantine(Path(settings.data_dir) / "quarantine")
+    try:
+        with _registering:
+            for one in settings.directories:
+                origin = Origin("ReplicatedDirectory", settings.group, one.name, one.path, _REASON)
+                for name in sorted(os.listdir(f"/proc/self/fd/{roots[one.name]}/{FOLDER}")):
+                    if name.startswith(_PREFIX):
+                        quarantine.register(origin, Path(one.path, FOLDER, name), covered_by=one.path)
+    except OSError as e:
+        return str(e)
+    return ""
