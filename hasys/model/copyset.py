@@ -218,7 +218,8 @@ def alone(record: CopySet, change: Change, node: str, epoch: int) -> CopySet:
 def formed(notes: Mapping[str, Notes | None], first: str = "") -> CopySet:
     """The set of a group whose store knows none, from the notes of *all* its nodes; None: there is no copy yet.
 
-    ``first`` names the copy to begin with (spec.firstCopy), and counts only where no copy has notes.
+    ``first`` names the replica to begin with (spec.firstCopy). It counts where no replica has notes, and where the
+    notes are those of a group that was deleted.
     """
     known = {node: n for node, n in notes.items() if n is not None and n.copies.generation}
     if not known:
@@ -227,13 +228,37 @@ def formed(notes: Mapping[str, Notes | None], first: str = "") -> CopySet:
         return CopySet({first: ""}, generation=1, permitted=first)
     newest = max(n.copies.generation for n in known.values())
     last = [n.copies for n in known.values() if n.copies.generation == newest]
+    above = max(newest, *(n.floor for n in known.values()))
+    deleted = any(n.released and node in last[0].members for node, n in known.items())
+    if deleted and (chosen := _first_after_deletion(notes, last[0], first)):
+        return CopySet({chosen: ""}, generation=above + 1, permitted=chosen)
     alone = max(n.since for n in known.values() if n.copies.generation == newest)
     others = [n.copies for n in known.values() if n.copies.begun != last[0].begun]
     apart = alone and any(copies.generation >= alone + LEFT_BEHIND for copies in others)
     if apart or len({(c.line, c.begun) for c in last}) > 1:
         raise Refused(f"{_names(known)} went on apart from each other: say whose copy counts")
-    above = max(newest, *(n.floor for n in known.values()))
     return replace(last[0], generation=above + 1, permitted="", lossy=False, kept=False)
+
+
+def _first_after_deletion(notes: Mapping[str, Notes | None], last: CopySet, first: str) -> str:
+    """Choose the replica for a group that is created again, or return "" if its last set is still valid."""
+    modified = {node: n for node, n in notes.items() if n is not None and n.modified}
+    if not first:
+        if modified.keys() - {last.writer}:
+            raise Refused(
+                f"the files on {_names(modified)} changed after the group was deleted: "
+                f"say whose count, as in spec.firstCopy: {min(modified)}"
+            )
+        return last.writer if modified else ""
+    if first not in notes:
+        raise Refused(f"spec.firstCopy names {first}, which has not reported a replica")
+    if notes[first] is not None and first not in last.members and first not in modified:
+        # The field is probably left over from the day when the group was first created.
+        raise Refused(
+            f"spec.firstCopy names {first}, but only {_names(last.members)} had all changes when the group was "
+            "deleted: change or remove that field"
+        )
+    return first
 
 
 def told_apart(record: CopySet, notes: Iterable[Notes]) -> CopySet:
