@@ -57,6 +57,8 @@ class DirectoriesHere:
         wanted = [r for r in wanted if here and not r.metadata.HasField("deleting")]
         if wanted:
             self.of(wanted[0]).follow()
+        elif here and found is not None and found.metadata.HasField("deleting"):
+            return  # The Active is still stopping, and the last writes of its programs must arrive here.
         elif group in self._kept:
             self._around.tasks.start_soon(self._end, self._kept.pop(group))
 

@@ -182,12 +182,15 @@ class GroupReconciler:
     async def _match_units(self, wanted: Wish) -> None:
         """Units for the resources that should be here; the others begin to stop, the stopped ones are dropped."""
         resources = self._shared.cache.resources(self.name)
+        # Resources that are deleted together, as with their group, stop in reverse order.
+        deleted = [unit for name, unit in self._units.items() if unit.present and _deleted(resources.get(name))]
+        needed = {name for unit in deleted for name in unit.resource.spec.after}
         for name, unit in list(self._units.items()):
             kept = resources.get(name)
             if kept is None or kept.metadata.HasField("deleting") or another(kept, unit.resource):
                 if not unit.present or self._hand_over(unit, resources.values()):
                     del self._units[name]
-                else:
+                elif name not in needed:
                     unit.stop(force=False)
             elif unit.gone and wanted.run:
                 del self._units[name]  # a changed one stopped: made anew below
@@ -277,8 +280,10 @@ class GroupReconciler:
         self._note_permit()
         news, self._permit_news = self._permit_news, anyio.Event()
         news.set()
-        startable = set(flow.startable(self._steps()))
+        startable, resources = set(flow.startable(self._steps())), self._shared.cache.resources(self.name)
         for name, unit in self._units.items():
+            if _deleted(resources.get(name)):
+                continue  # It only waits for its turn to stop.
             if not unit.started and not unit.stopping and (unit.adopted or name in startable):
                 unit.start()
         return None
