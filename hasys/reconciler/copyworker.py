@@ -228,6 +228,10 @@ class Kept:
                 self._ordered = False
         elif state.role != Role.IDLE:
             self._ordered = True  # an earlier agent did
+        elif state.trouble and any(map(self.serves, self._paths)):
+            # A worker died while no agent was there, and programs hold its mount until the group restarts.
+            self._over = state.trouble
+            self._changed()
 
     async def _end_worker(self, talking: Talk) -> None:
         to = copytalk.goes_to(self._around.here.node, self._around.cache, self.group)

@@ -41,7 +41,8 @@ from hasys.reconciler.runtime import FORGET
 from hasys.reconciler.shared import Shared
 from hasys.reconciler.unit import Unit
 from hasys.reconciler.writeback import WriteBack
-from hasys.resources.port import Driver, Place, Surroundings, Temporary
+from hasys.resources.port import Driver, Place, State, Surroundings, Temporary
+from hasys.resources.replicated_directory import ReplicatedDirectory
 
 log = logging.getLogger(__name__)
 
@@ -71,6 +72,8 @@ class GroupReconciler:
         self._permit_news = anyio.Event()
         self._runs = False
         """It is held, permitted and meant to run."""
+        self._restarts = False
+        """Every resource is stopped before any of them starts again."""
         self._write_back = self._new_write_back()
         self.serving = 0
         """Epoch under which everything has come up here, once; 0: not yet, or not here."""
@@ -147,12 +150,13 @@ class GroupReconciler:
         await self._clients.route_local(self._units.values(), retrying=wanted.attempt != self._attempt)
         self._retry(wanted)
         again: float | None = None
-        if wanted.run:
+        self._restarts = self._restarts and any(unit.present for unit in self._units.values())
+        if wanted.run and not self._restarts:
             again = await self._advance(waits=wanted.waits)
         else:
             await self._clients.turn_away()
             self._wind_down(force=False)
-        self._runs = wanted.run and self._active
+        self._runs = wanted.run and self._active and not self._restarts
         if self._active or self._reports.due(self._epoch, self._units):
             self._reports.held(self._epoch, self._units, self._steps(), run=wanted.run)
         # else not ours yet: what the previous holder says about its stop is worth more
@@ -160,6 +164,7 @@ class GroupReconciler:
 
     def _begin(self, wanted: Wish) -> None:
         self._units.clear()
+        self._restarts = False
         self._epoch, self._attempt, self._active, self._told = wanted.epoch, wanted.attempt, False, None
         self._write_back = self._new_write_back()
         self._begun = anyio.current_time()
@@ -255,13 +260,24 @@ class GroupReconciler:
             self._told = session, plan
 
     def _retry(self, wanted: Wish) -> None:
-        """A new attempt at the same epoch: only what failed runs again."""
+        """Begin a new attempt at the same epoch.
+
+        Only the resources that failed run again, unless one of them is a replicated directory that was mounted. Files
+        that are open there stay broken, and any resource may have some, so then the whole group restarts.
+        """
         if wanted.attempt == self._attempt:
             return
         self._attempt = wanted.attempt
+        failed = []
         for name, unit in self._units.items():
             self._shared.reporter.again(ref_of(unit.resource))
             if unit.given_up and not unit.stopping and wanted.retry_step in ("", name):
+                failed.append(unit)
+        self._restarts |= any(isinstance(u.driver, ReplicatedDirectory) and u.driver.was_mounted for u in failed)
+        for unit in failed:
+            if self._restarts:
+                unit.driver.become(State.STOPPING, "the group restarts because its directory failed")
+            else:
                 unit.start()
 
     async def _advance(self, *, waits: bool) -> float | None:

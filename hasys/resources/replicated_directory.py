@@ -45,6 +45,12 @@ class ReplicatedDirectory(Driver):
         self._path = spec.path
         self._home = home
         self._kept = kept
+        self._ran = False
+
+    @property
+    def was_mounted(self) -> bool:
+        """Return whether programs may have files open in a mount of this directory, alive or dead."""
+        return self._ran or self._kept.serves(self._path)
 
     def traces(self) -> tuple[Trace, ...]:
         return ServedTrace(self._path), CgroupTrace(str(self._kept.cgroup))
@@ -67,6 +73,7 @@ class ReplicatedDirectory(Driver):
         if worker is None or worker.role not in (Role.WRITING, Role.ENDING):
             self.become(State.STARTING, trouble)
         elif self._kept.serves(self._path):
+            self._ran = True
             self.become(State.RUNNING, trouble)
         else:
             self.become(State.STARTING, NEXT_TIME.format(group=self.around.place.group, node=self.around.place.node))
