@@ -16,7 +16,7 @@ from pathlib import Path
 import anyio
 from anyio import to_thread
 
-from hasys.directories import talk
+from hasys.directories import removal, talk
 from hasys.directories.client import Talk, WorkerGone, connect
 from hasys.directories.holding import let_go
 from hasys.directories.talk import Role, Settings, State
@@ -75,6 +75,7 @@ class Kept:
         self._users: set[str] = set()
         self._paths: set[str] = set()
         """Where it may have mounted something: also directories that were deleted since."""
+        self._recorded: set[str] = set()
         self._news = anyio.Event()
         self._scope: anyio.CancelScope | None = None
         self._idle = anyio.Event()
@@ -319,6 +320,10 @@ class Kept:
         self._paths.update(one.path for one in settings.directories)
         with suppress(WorkerGone):
             await talking.say(settings)
+        if self._paths != self._recorded:
+            self._recorded = set(self._paths)
+            with suppress(OSError):  # Only a removal of hasys needs the record.
+                await to_thread.run_sync(removal.record_paths, self._around.here.run_dir, self.group, self._recorded)
 
     def _gone(self) -> None:
         if self._epoch and self._ordered and not self._over:
