@@ -359,6 +359,7 @@ class Worker:
             self._order = order
             return
         receiver.end(f"{holding.copy.node} writes from now on")
+        receiver.keep_leftovers()
         assert self._settings is not None
         self._writing = Writing(self._settings, holding, self._loop, self._agent, self._finish, self._tell)
         self._writing.begin(order)
