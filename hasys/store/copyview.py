@@ -126,7 +126,8 @@ def _how(copy: api.CopyView) -> str:
         left = f"is brought up to date: {show_bytes(copy.bytes_left)} left"
         rate = f", {show_bytes(copy.rate)}/s" if copy.rate else ""
         time = f", {max(1, round(copy.time_left.seconds / MINUTE))} min" if copy.time_left.seconds else ""
-        return left + rate + time
+        cause = "" if copy.why in f"it {left}" else f" ({copy.why})"  # A reason that repeats the sentence adds nothing.
+        return left + rate + time + cause
     if copy.state == "Broken":
         return f"has no copy to use: {copy.why}"
     if copy.state == "Unknown":
