@@ -32,8 +32,16 @@ def lives(group: Group, view: View) -> Mapping[str, str]:
             and in_contact(node, view)
             and (not copied.life or _of_this_boot(copied.life, node.seen.boot_id))
         ):
-            found[name] = copied.life
+            found[name] = "" if is_modified(name, group) else copied.life
     return found
+
+
+def is_modified(node: str, group: Group) -> bool:
+    """Return whether another program changed the replica on this node, and the set has not accepted it since."""
+    copied = group.copied.get(node)
+    if copied is None or copied.notes is None:
+        return False
+    return copied.notes.modified and group.record.directories.members.get(node) != copied.life
 
 
 def _of_this_boot(life: str, boot: str) -> bool:
@@ -68,6 +76,8 @@ def why_incomplete(node: str, group: Group, view: View) -> str:
     if not record.members:
         found = _first(group, view)
         return found if isinstance(found, str) else ""
+    if is_modified(node, group) and not record.is_chosen(node):
+        return "its replica of the directories was modified while hasys did not protect it"
     names = " and ".join(sorted(record.members))
     if node not in record.members:
         half = "; its own is a mixture of old and new files until it has caught up" if is_mixed(node, group) else ""
@@ -156,7 +166,9 @@ def _first(group: Group, view: View) -> CopySet | str:
     notes = {node: group.copied[node].notes for node in nodes}
     filled = [node for node in nodes if group.copied[node].files]
     first = group.first_copy or (filled[0] if len(filled) == 1 else "" if filled else nodes[0])
-    if not first and not any(notes.values()):
+    if any(notes.values()):
+        first = group.first_copy  # Among existing replicas, only the user's own choice may override their notes.
+    elif not first:
         return f"{' and '.join(filled)} have files there: say whose count, as in spec.firstCopy: {filled[0]}"
     try:
         return formed(notes, first)
@@ -179,7 +191,9 @@ def _permit(draft: Draft, group: Group) -> None:
     heard = lives(group, view)
     if record.whole(heard) or (record.permitted and heard.get(record.permitted)):
         return
-    able = {record.writer} if record.kept else record.members.keys()  # others have to wait for its word anyway
+    # Others have to wait until the last writer gives the set back. A modified one does so once the group moves.
+    steps_down = record.writer in heard and is_modified(record.writer, group)
+    able = {record.writer} if record.kept and not steps_down else record.members.keys()
     usable = [node for node in record.members if heard.get(node) and node in able]
     silent = [view.nodes[node] for node in record.members if node not in heard and node in view.nodes]
     if not usable:
@@ -188,13 +202,21 @@ def _permit(draft: Draft, group: Group) -> None:
         since = max(contact_since(node, view), view.leader_since) if not in_contact(node, view) else view.leader_since
         if not draft.look_at(since + view.timing.failover_bound):
             return
-    chosen = min(usable, key=lambda node: (node != group.assignment.last, -_priority(group, node), node))
+    last, doubtful = group.assignment.last, {node for node in usable if _is_doubtful(node, group)}
+    chosen = min(usable, key=lambda node: (node in doubtful, node != last, -_priority(group, node), node))
     after = record.permitting(chosen, heard)
-    draft.group(group.name, replace(group.record, directories=after))
+    # A doubtful replica starts a new line, so that the others quarantine whatever differs from it.
+    draft.group(group.name, replace(group.record, directories=replace(after, lossy=after.lossy or chosen in doubtful)))
     if after.lossy:
         names = " and ".join(sorted(node.name for node in silent))
         cause = f"{names} is silent, and the copy of its directories here may lack what was not synced"
         draft.group_event(group.name, "CommitsGivenUp", node=chosen, cause=cause)
+
+
+def _is_doubtful(node: str, group: Group) -> bool:
+    """Return whether the replica has given up its line, because it cannot rule out changes by other programs."""
+    notes = group.copied[node].notes
+    return notes is not None and bool(notes.copies.line) and not notes.line
 
 
 def _priority(group: Group, node: str) -> int:
