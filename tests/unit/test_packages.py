@@ -115,6 +115,21 @@ def test_a_purge_takes_what_systemctl_edit_made_for_units_that_are_gone(machine:
     assert left == {"hasys-own-n1.service", "hasys-own-n1.service.d"}
 
 
+def test_a_purge_keeps_volumes_and_the_records_of_quarantined_data(machine: Machine) -> None:
+    kept = ("volumes/data.img", "set-aside/data-1.img")
+    for file in (*(f"var/lib/hasys/{name}" for name in kept), "etc/hasys/shop/n1/data/quarantine/q1.json"):
+        machine.has(file)
+    done = machine.run("debian/postrm", "purge")
+    assert (done.returncode, "is kept" in done.stderr, (machine.root / "etc/hasys").exists()) == (0, True, False)
+    assert all((machine.root / "var/lib/hasys" / name).exists() for name in (*kept, "quarantine/q1.json"))
+
+
+def test_a_purge_removes_a_state_directory_without_data(machine: Machine) -> None:
+    (machine.root / "var/lib/hasys/volumes").mkdir(parents=True)
+    done = machine.run("debian/postrm", "purge")
+    assert (done.returncode, done.stderr, (machine.root / "var/lib/hasys").exists()) == (0, "", False)
+
+
 def test_every_command_has_a_man_page_and_every_shell_its_completion(tmp_path: Path) -> None:
     manual.write(tmp_path, "1.2.3", 0)
     pages = {page.stem: page.read_text("utf-8") for page in (tmp_path / "man/man1").iterdir()}
