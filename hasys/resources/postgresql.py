@@ -16,7 +16,7 @@ from hasys.postgresql.copy import Copy
 from hasys.postgresql.port import Book, Peer
 from hasys.postgresql.port import State as Copied
 from hasys.resources import settings
-from hasys.resources.port import CgroupTrace, Driver, State, Surroundings, Trace
+from hasys.resources.port import CgroupTrace, Driver, Permanent, State, Surroundings, Trace
 from hasys.resources.service import Home
 from hasys.resources.supervised import RestartPolicy
 from hasys.v1 import objects_pb2 as pb
@@ -56,6 +56,7 @@ class PostgreSQL(Driver):
         super().__init__(around)
         self._home = home
         self._kept = kept
+        self._first_copy = spec.first_copy
         self._copy: Copy | None = None
         self._alone_goes_on = spec.alone == pb.PostgreSQLSpec.GoOn
         self._policy = RestartPolicy(
@@ -75,6 +76,10 @@ class PostgreSQL(Driver):
 
     async def run(self) -> None:
         """Restarted in place first: it has everything, and so has its partner."""
+        place = self.around.place
+        # The store refuses this too, but only after the server of this node has been stopped and changed.
+        if not self._kept.book(place.epoch).record.primary and self._first_copy not in ("", place.node):
+            raise Permanent(f"the first copy is that on {self._first_copy}, not on {place.node} (spec.firstCopy)")
         await self._kept.take()
         copy = self._copy = await self._kept.copy()
         self._kept.told = lambda: self._show(copy)
