@@ -31,7 +31,7 @@ from hasys.replication.changes import (
     Tagged,
     Written,
 )
-from hasys.replication.port import Cannot, Depth, Entry, NoRoom, Place, Present
+from hasys.replication.port import Cannot, Depth, Entry, Mismatch, NoRoom, Place, Present
 
 DISK = "the disk answers"
 """How it begins when the disk is why a copy could not do what others could."""
@@ -73,7 +73,7 @@ class Disk:
             node, _ = self.tree.look(self._node(parent), proper(name))
             if self.tree.identify(node) != id:
                 self.tree.drop(node)
-                raise Cannot(f"{shown(name)} is another object here")
+                raise Mismatch(f"{shown(name)} is another object here")
             node.uses += 1
 
     def forget(self, id: Id) -> None:
@@ -311,7 +311,7 @@ class Disk:
         node, stat = self.tree.look(parent, name)
         if self.tree.identify(node) != id:
             self.tree.drop(node)
-            raise Cannot(f"{shown(name)} is another object here")
+            raise Mismatch(f"{shown(name)} is another object here")
         return node, stat
 
     # ---- to the disk ----

@@ -31,6 +31,10 @@ class NoRoom(Cannot):
     """Its disk is full."""
 
 
+class Mismatch(Cannot):
+    """A name belongs to another object than it does on the writer."""
+
+
 class Depth(IntEnum):
     """What a digest of an object speaks for."""
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Protocol, cast, get_args
@@ -56,7 +57,7 @@ from hasys.replication.messages import (
 )
 from hasys.replication.mixture import Found, Mixture
 from hasys.replication.outside import Copy, Done, Link, Record
-from hasys.replication.port import PIECE, Cannot, NoRoom
+from hasys.replication.port import PIECE, Cannot, Mismatch, NoRoom
 from hasys.replication.touching import extents, touched
 from hasys.replication.wire import pack
 from hasys.replication.work import ALL
@@ -204,6 +205,10 @@ class Session:
             self._no_room = str(why)
         self.say(Unable(records, self._no_room or str(why)), number)
         if self._mixture is None:
+            if isinstance(why, Mismatch):  # no write explains this on an in-sync replica
+                for record in records:
+                    with suppress(Cannot):
+                        self._copy.lists.add((disputes.record_for(self._objects, record.id),), lambda: None)
             self.close(str(why))  # what comes later may need what is missing now
         elif isinstance(why, NoRoom) and (kept := self._mixture.make_room(self._copy.keeper.notes.line)):
             self._receiver.kept(kept)

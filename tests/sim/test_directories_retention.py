@@ -8,13 +8,17 @@ from stat import S_IFREG
 
 import pytest
 
-from hasys.replication import disputes
+from hasys.replication import disputes, ids
 from hasys.replication.changes import ASIDE, ROOT, Renamed
 from hasys.replication.look import Look
+from hasys.replication.messages import Join
 from hasys.replication.mixture import KEPT
 from hasys.replication.outside import Done, Record
+from hasys.replication.session import Session
 from tests.sim.directories.files import Inode
 from tests.sim.directories.stage import Stage
+from tests.sim.directories.world import World, play
+from tests.sim.histories import many
 
 SMALL, LARGE = "the same", "the same text in many blocks"
 
@@ -172,6 +176,46 @@ def test_ordinary_resync_keeps_only_a_file_that_replication_did_not_create() -> 
     stage.nodes["n2"].boot()
     _recover(stage)
     assert stage.kept("n2") == "mine"
+
+
+def test_in_sync_replica_keeps_a_file_that_replaced_a_replicated_one() -> None:
+    stage = _cluster()
+    stage.move("n1")  # the new connection has to locate the file again
+    stage.until_all_are_in()
+    _plant(stage, "n2", b"f", b"mine")
+    disk = stage.nodes["n2"].disk
+    disk.do("set", _inode(stage, "n2", "d/f"), {"id": ids.found(bytes(11))})  # the real disk marks what it looks at
+    stage.write("d/f", "new!")
+    _recover(stage)
+    assert stage.kept("n2") == "mine"
+
+
+def test_random_faults_and_comparisons_keep_nothing_while_the_log_explains_every_difference(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    keeps_everything, retention = set[str](), Session._retention
+
+    def watch(session: Session, join: Join) -> tuple[bool, str]:
+        keep, line = retention(session, join)
+        if keep:
+            keeps_everything.add(session._copy.node)
+        return keep, line
+
+    def compare(world: World) -> None:
+        world.clock.at(world.clock.now + 3, lambda: compare(world))
+        for node in world.nodes.values():
+            if node.writer is not None and not node.writer.over and node.process.alive and node.heard():
+                node.writer.look()
+
+    monkeypatch.setattr(Session, "_retention", watch)
+    comparisons = 0
+    for seed in many(6):
+        keeps_everything.clear()
+        world = play(seed, prepare=compare)
+        comparisons += sum("was compared" in line for line in world.log)
+        assert not [line for line in world.log if "it differs" in line], seed
+        assert {name for name, node in world.nodes.items() if node.disk.tree.inodes[2].names} <= keeps_everything, seed
+    assert comparisons > 30
 
 
 def test_resync_without_a_shared_log_keeps_what_differs() -> None:

@@ -31,7 +31,7 @@ from hasys.replication.changes import (
     Tagged,
     Written,
 )
-from hasys.replication.port import Cannot, Depth, Entry, NoRoom, Place, Present
+from hasys.replication.port import Cannot, Depth, Entry, Mismatch, NoRoom, Place, Present
 from hasys.replication.states import digest, making
 
 BLOCK = 4
@@ -211,8 +211,10 @@ class Objects:
 
     def locate(self, id: Id, parent: Id, name: bytes) -> None:
         number = self._names(parent).get(name)
-        if number is None or self.disk.tree.inodes[number].id != id:
+        if number is None:
             raise Cannot(f"{id.hex()} is not there")
+        if self.disk.tree.inodes[number].id != id:
+            raise Mismatch(f"{id.hex()} is not there")
         self._find(id, number)
         self._places[id] = parent, name
 
