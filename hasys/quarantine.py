@@ -156,13 +156,22 @@ class Quarantine:
         self._reported(entry).unlink(missing_ok=True)
         sync_names(self._index)
 
-    def unreported(self) -> list[Entry]:
-        """Return the complete entries for which no event was raised yet."""
-        return [entry for entry in self.entries() if entry.complete and not self._reported(entry).exists()]
+    def unreported(self, generation: int = 0) -> list[Entry]:
+        """Return the complete entries for which no event was raised in this generation of the cluster.
 
-    def mark_reported(self, entry: Entry) -> None:
-        """Record that the cluster has accepted the event about this entry."""
-        replace_file(self._reported(entry), b"")
+        A takeover by another site or a restore starts a new generation, whose log may lack the earlier events.
+        """
+        return [entry for entry in self.entries() if entry.complete and self._reported_in(entry) != str(generation)]
+
+    def mark_reported(self, entry: Entry, generation: int = 0) -> None:
+        """Record that this generation of the cluster has accepted the event about the entry."""
+        replace_file(self._reported(entry), str(generation).encode())
+
+    def _reported_in(self, entry: Entry) -> str | None:
+        try:
+            return self._reported(entry).read_text("ascii", "replace")
+        except FileNotFoundError:
+            return None
 
     def _record(self, entry: Entry) -> Path:
         return self._index / f"{entry.id}.json"

@@ -148,7 +148,7 @@ class Agent:
             self.link, cluster.report, config.name, Aside(config.data_dir / "aside", self._kept, config.name)
         )
         quarantine = Quarantine(config.quarantine_index)
-        self.quarantine_reporter = QuarantineReporter(config.name, quarantine, cluster.report)
+        self.quarantine_reporter = QuarantineReporter(config.name, quarantine, self.cache, cluster.report)
         self.members = Members(self.cache, self.link, cluster.set_servers, config.me)
         self.standbys = Standbys(self.cache, self.link, config.name)
         self._outputs = Outputs(config.run_dir / "output")

@@ -12,6 +12,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.model import events
 from hasys.model.errors import HasysError
 from hasys.quarantine import Entry, Quarantine
+from hasys.reconciler.cache import Cache
 from hasys.reconciler.cluster import Report
 from hasys.v1 import objects_pb2 as pb
 
@@ -24,11 +25,14 @@ POLL_INTERVAL = 2.0
 class QuarantineReporter:
     """Marks an entry as reported only after the store has accepted the event, so that a crash cannot hide one."""
 
-    def __init__(self, node: str, quarantine: Quarantine, report: Callable[[Report], Awaitable[Sequence[str]]]) -> None:
+    def __init__(
+        self, node: str, quarantine: Quarantine, cache: Cache, report: Callable[[Report], Awaitable[Sequence[str]]]
+    ) -> None:
+        self._cache = cache
         self._node = node
         self._quarantine = quarantine
         self._report = report
-        self._reported: set[str] = set()
+        self._reported: set[tuple[str, int]] = set()
         """Prevents repeated events while a full disk keeps the mark from being written."""
 
     async def run(self) -> None:
@@ -42,12 +46,15 @@ class QuarantineReporter:
 
     async def report_new_entries(self) -> None:
         """Send one event for each entry that has none. Raises ``HasysError`` and ``OSError``."""
-        entries = await to_thread.run_sync(self._quarantine.unreported, abandon_on_cancel=True)
-        if new := [entry for entry in entries if entry.id not in self._reported]:
+        if not self._cache.synced or self._cache.stale:
+            return
+        generation = self._cache.history
+        entries = await to_thread.run_sync(self._quarantine.unreported, generation, abandon_on_cancel=True)
+        if new := [entry for entry in entries if (entry.id, generation) not in self._reported]:
             await self._report(Report(events=tuple(map(self._event, new))))
-            self._reported.update(entry.id for entry in new)
+            self._reported.update((entry.id, generation) for entry in new)
         for entry in entries:
-            await to_thread.run_sync(self._quarantine.mark_reported, entry, abandon_on_cancel=True)
+            await to_thread.run_sync(self._quarantine.mark_reported, entry, generation, abandon_on_cancel=True)
 
     def _event(self, entry: Entry) -> pb.Event:
         origin, reason = entry.origin, events.reason("DataQuarantined")

@@ -7,6 +7,7 @@ import json
 import os
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -166,12 +167,29 @@ async def test_each_entry_raises_one_event_also_across_store_outages_and_agent_r
         accepted.extend(sent.events)
         return []
 
-    entry = quarantine.register(ORIGIN, data)
+    entry, cache = quarantine.register(ORIGIN, data), SimpleNamespace(synced=True, stale=False, history=0)
     with pytest.raises(Unavailable):
-        await QuarantineReporter("n1", quarantine, report).report_new_entries()
+        await QuarantineReporter("n1", quarantine, cache, report).report_new_entries()
     for _ in range(2):
-        await QuarantineReporter("n1", quarantine, report).report_new_entries()
+        await QuarantineReporter("n1", quarantine, cache, report).report_new_entries()
     (event,) = accepted
     assert (event.reason, event.type, event.regarding.group) == ("DataQuarantined", "Warning", "shop")
     assert entry.id in event.message
     assert str(data) in event.message
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+async def test_the_event_is_raised_again_after_another_site_has_taken_over(quarantine, data):
+    """A returning site still accepts events for some seconds before it abandons its log."""
+    accepted, cache = [], SimpleNamespace(synced=True, stale=False, history=0)
+
+    async def report(sent):
+        accepted.extend(cache.history for _ in sent.events)
+        return []
+
+    quarantine.register(ORIGIN, data)
+    reporter = QuarantineReporter("n1", quarantine, cache, report)
+    for cache.history in (0, 0, 1, 1):
+        await reporter.report_new_entries()
+    assert accepted == [0, 1]
