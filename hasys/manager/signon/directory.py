@@ -28,6 +28,16 @@ _ENDED = {
 """What Active Directory says of an account whose password was right."""
 
 
+class _VerifiedTls(Tls):  # type: ignore[misc]  # ldap3 has no type annotations
+    """Lets ``ssl`` verify the server's name. From Python 3.12 on, the check of ldap3 rejects every IP address."""
+
+    def wrap_socket(self, connection: Any, do_handshake: bool = False) -> None:
+        context = ssl.create_default_context(cafile=self.ca_certs_file)
+        connection.socket = context.wrap_socket(
+            connection.socket, server_hostname=connection.server.host, do_handshake_on_connect=do_handshake
+        )
+
+
 class Directory:
     """One server."""
 
@@ -91,7 +101,7 @@ class Directory:
         return member(name, (one for cn in groups for one in (cn if isinstance(cn, list) else [cn])))
 
     def _server(self) -> Server:
-        tls = Tls(validate=ssl.CERT_REQUIRED, ca_certs_file=self._settings.authority or None)
+        tls = _VerifiedTls(validate=ssl.CERT_REQUIRED, ca_certs_file=self._settings.authority or None)
         return Server(self._settings.server, tls=tls, get_info=NONE, connect_timeout=_TIMEOUT)
 
 

@@ -125,6 +125,23 @@ async def test_a_server_elsewhere_gets_a_password_only_after_it_has_turned_to_tl
         await sign_on(tmp_path, plain, None).ask("kim", "horse battery")
 
 
+async def test_a_server_is_verified_by_its_ip_address_on_every_python(
+    server: tuple[str, Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    from ldap3.utils import tls_backport  # importing ldap3 warns, which only a running test may ignore
+
+    monkeypatch.setattr("ldap3.core.tls.match_hostname", tls_backport.match_hostname)  # as from Python 3.12 on
+    assert await sign_on(tmp_path, *server).ask("kim", "horse battery") == Member("kim", ("operators",))
+
+
+async def test_a_server_whose_certificate_has_another_name_gets_no_password(
+    server: tuple[str, Path], tmp_path: Path
+) -> None:
+    url, certificate = server
+    with pytest.raises(Unavailable, match="mismatch"):  # the same loopback address, in a spelling that it does not name
+        await sign_on(tmp_path, url.replace("127.0.0.1", "[::ffff:7f00:1]"), certificate).ask("kim", "horse battery")
+
+
 async def test_a_server_whose_certificate_nobody_vouches_for_gets_no_password(
     server: tuple[str, Path], tmp_path: Path
 ) -> None:
