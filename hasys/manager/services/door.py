@@ -73,7 +73,12 @@ class Door:
         if request.error:
             raise Denied(f"the other login refused: {request.error[:200]}")
         member = await self._sign_on.provider().finish(request.state, request.kept, request.code)
-        return await self._begin(await self._accounts.admit(member), asker)
+        person = await self._accounts.admit(member)
+        self._sign_on.warnings.pop(person.name, None)
+        if member.warning:
+            self._sign_on.warnings[person.name] = member.warning
+            await self._accounts.note(person.name, member.warning, asker.address)
+        return await self._begin(person, asker)
 
     async def logout(self, request: pb.LogoutRequest, asker: Asker) -> pb.Visitor:
         if asker.session is not None:

@@ -45,7 +45,9 @@ class People:
             )
             for one in accounts
         ]  # fmt: skip
-        return pb.ListPeopleResponse(people=people, trouble=self._sign_on.trouble)
+        without_rights = {one.name for one in people if all(standing.access for standing in one.standings)}
+        warnings = [text for name, text in self._sign_on.warnings.items() if name in without_rights]
+        return pb.ListPeopleResponse(people=people, trouble=self._sign_on.trouble or "".join(warnings[-1:]))
 
     async def put(self, request: pb.Person, asker: Asker) -> pb.ListPeopleResponse:
         name = spelled(request.name)

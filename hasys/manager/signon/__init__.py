@@ -25,6 +25,8 @@ class SignOn:
         self._clock = clock
         self._read: tuple[int, Settings] = (0, Settings())
         self._provider: Provider | None = None
+        self.warnings: dict[str, str] = {}
+        """What was wrong with the groups at each user's last sign-on, oldest first."""
 
     def settings(self) -> Settings:
         """Raises ``ConfigRefused`` with file, field and mend in one line."""

@@ -14,6 +14,8 @@ class Member:
 
     name: str
     groups: tuple[str, ...] = ()
+    warning: str = ""
+    """Why the groups may not grant the rights that an administrator expects."""
 
 
 def member(name: str, groups: Iterable[object]) -> Member:

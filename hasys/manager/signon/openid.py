@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import hmac
+import re
 import secrets
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import requests
@@ -19,6 +20,7 @@ from joserfc.jwk import KeySet
 from hasys.api.schema.errors import Denied
 from hasys.manager.signon.member import Member, member
 from hasys.manager.signon.settings import OpenID
+from hasys.manager.trust import system_authorities
 from hasys.model.errors import Unavailable
 
 PATIENCE = 600.0
@@ -28,6 +30,7 @@ _MOST = 1000
 """Logins that are under way."""
 _ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
 """With a key that only the provider has."""
+_GUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 _LEEWAY = 60
 """Seconds that two clocks may differ."""
 
@@ -70,7 +73,24 @@ class Provider:
         if not isinstance(name, str):
             raise Denied(f"{self._settings.issuer} gives no {self._settings.name}: see openid.name in sign-on.yaml")
         groups = claims.get(self._settings.groups) or ()
-        return member(name, groups if isinstance(groups, list) else (groups,))
+        found = member(name, groups if isinstance(groups, list) else (groups,))
+        return replace(found, warning=self._group_warning(found, claims))
+
+    def _group_warning(self, found: Member, claims: Mapping[str, Any]) -> str:
+        """Explain why rights that are granted to directory groups by name will not apply to this user."""
+        elsewhere = claims.get("_claim_names")
+        overage = isinstance(elsewhere, dict) and self._settings.groups in elsewhere
+        if not found.groups and (overage or claims.get("hasgroups")):
+            return (
+                f"the sign-on provider sent no groups for {found.name}, who is in too many: "
+                "configure it to send only the groups that are assigned to this application"
+            )
+        if found.groups and all(_GUID.fullmatch(group) for group in found.groups):
+            return (
+                f"the sign-on provider sent IDs instead of group names for {found.name}: "
+                "use these IDs in directoryGroup, or configure it to send names"
+            )
+        return ""
 
     async def _call(self, ask: Callable[[], Mapping[str, Any]]) -> Mapping[str, Any]:
         issuer = self._settings.issuer
@@ -109,7 +129,7 @@ class Provider:
         return found
 
     def _get(self, url: str) -> Any:
-        answer = requests.get(url, timeout=_TIMEOUT, verify=self._settings.authority or True)
+        answer = requests.get(url, timeout=_TIMEOUT, verify=self._settings.authority or system_authorities())
         answer.raise_for_status()
         found = answer.json()
         if not isinstance(found, dict):
@@ -121,5 +141,5 @@ class Provider:
             self._settings.client, self._settings.secret or None, scope=self._settings.scope, redirect_uri=back,
             code_challenge_method="S256", default_timeout=_TIMEOUT,
         )  # fmt: skip
-        session.verify = self._settings.authority or True
+        session.verify = self._settings.authority or system_authorities()
         return session

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 import socket
+import ssl
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
@@ -15,8 +19,11 @@ import requests
 from hasys.api.schema.errors import Denied
 from hasys.manager.accounts import Accounts, Person
 from hasys.manager.calls import Asker
+from hasys.manager.clusters import Clusters
 from hasys.manager.database import Database
+from hasys.manager.home import Home
 from hasys.manager.services.door import Door
+from hasys.manager.services.people import People
 from hasys.manager.sessions import ASKED, LoggedOut, Sessions
 from hasys.manager.signon import Member, SignOn
 from hasys.manager.signon.openid import PATIENCE
@@ -118,6 +125,52 @@ async def test_a_token_for_another_program_or_an_old_one_proves_nothing(
     monkeypatch.setattr(joserfc.jwt, "encode", lambda head, told, *more: encode(head, {**told, claim: value}, *more))
     with pytest.raises(Denied, match=f"does not prove who you are.*{said}"):
         await door.signed(back, Asker("here"))
+
+
+@pytest.mark.parametrize(
+    ("claims", "warning"),
+    [
+        ({"groups": None, "_claim_names": {"groups": "src1"}}, "sent no groups for kim"),
+        ({"groups": ["0760b6cf-170e-4a14-91b3-4b78e0739963"]}, "sent IDs instead of group names for kim"),
+    ],
+)
+async def test_administrators_learn_why_the_groups_of_a_user_grant_no_rights(
+    database: Database, accounts: Accounts, file: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch,
+    claims: dict[str, object], warning: str,
+) -> None:  # fmt: skip
+    sessions, sign_on, asker = Sessions(database, clock, clock), SignOn(file, clock), Asker("here")
+    door = Door(accounts, sessions, sign_on)
+    back = await came_back(door)
+    encode = joserfc.jwt.encode
+    monkeypatch.setattr(joserfc.jwt, "encode", lambda head, sent, *more: encode(head, {**sent, **claims}, *more))
+    assert (await door.signed(back, asker)).name == "kim"
+    people = People(accounts, sessions, Clusters(file.parent, clock), sign_on)
+    assert warning in (await people.list(pb.ListPeopleRequest(), asker)).trouble
+    assert warning in (await people.log(pb.LogRequest(), asker)).deeds[0].what
+
+
+async def test_a_provider_with_a_private_ca_is_reached_if_the_machine_trusts_it(
+    door: Door, file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    certificate, key = Home(tmp_path).certificate()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+
+    async def describe(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        body = json.dumps({"issuer": issuer, "authorization_endpoint": f"{issuer}/login"})
+        writer.write(f"HTTP/1.1 200 OK\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+        writer.close()
+        with suppress(ConnectionResetError):
+            await writer.wait_closed()
+
+    for name in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
+    async with await asyncio.start_server(describe, "127.0.0.1", 0, ssl=context) as server:
+        issuer = f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        _write(file, f"openid: {{issuer: '{issuer}', client: hasys}}")
+        assert (await door.sign_on(pb.SignOnRequest(back=BACK), Asker("here"))).url.startswith(f"{issuer}/login")
 
 
 async def test_accounts_with_a_password_work_when_the_provider_is_gone(

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import logging
+import os
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from hasys.manager.telling.ways.answers import NotSent, said
 from hasys.manager.telling.wording import Message
+from hasys.manager.trust import system_authorities
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 
@@ -24,18 +28,33 @@ def send(contact: pb.Contact, message: Message) -> str:
     log = _Log()
     logger.addHandler(log)
     try:
-        sent = service.notify(
-            body=message.brief if short else message.text,
-            title="" if short else message.subject,
-            notify_type={"Critical": "failure", "Warning": "warning"}.get(message.grade, "info"),
-            overflow="truncate",
-        )
+        with _authorities(contact) as verify:
+            if service.verify_certificate:  # the services of Apprise pass this attribute on to requests
+                service.verify_certificate = verify
+            sent = service.notify(
+                body=message.brief if short else message.text,
+                title="" if short else message.subject,
+                notify_type={"Critical": "failure", "Warning": "warning"}.get(message.grade, "info"),
+                overflow="truncate",
+            )
     finally:
         logger.removeHandler(log)
     answer = said(" ".join(log.lines))
     if not sent:
         raise NotSent(answer or f"{service.service_name} did not take it")
     return answer or f"{service.service_name} took it"
+
+
+@contextmanager
+def _authorities(contact: pb.Contact) -> Iterator[str | bool]:
+    """Provide the ``verify`` argument of requests, which takes a CA only as a file."""
+    if not contact.authority:
+        yield system_authorities()
+        return
+    with open(os.memfd_create("authority"), "w", encoding="utf-8") as file:  # a full disk must not block an alert
+        file.write(contact.authority)
+        file.flush()
+        yield f"/proc/self/fd/{file.fileno()}"
 
 
 class _Log(logging.Handler):
