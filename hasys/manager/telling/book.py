@@ -95,6 +95,7 @@ class Book:
                 known.id, str(row["contact"]), known.created.ToNanoseconds() / 1e9,
                 pb.Incident.FromString(_bytes(row["incident"])), bool(row["hushed"]), known.attempts,
                 row["tried"], known.next.ToNanoseconds() / 1e9, known.answer,  # type: ignore[arg-type]
+                finished=frozenset(known.finished),
             )  # fmt: skip
 
     # ------------------------------------------------------------ settings
@@ -204,7 +205,7 @@ class Book:
         body = pb.Delivery(
             id=parcel.id, contact=contact.name if contact else "", created=at(parcel.created), state=state,
             subject=subject, grade=parcel.incident.grade, attempts=parcel.attempts, answer=parcel.answer,
-            cluster=parcel.incident.cluster, group=parcel.incident.group,
+            cluster=parcel.incident.cluster, group=parcel.incident.group, finished=sorted(parcel.finished),
             next=at(parcel.next) if parcel.next else None, ended=at(ended) if ended is not None else None,
         )  # fmt: skip
         self._ledger.put(

@@ -36,6 +36,8 @@ class Parcel:
     next: float = 0.0
     answer: str = ""
     sending: bool = False
+    finished: frozenset[str] = frozenset()
+    """Mail addresses that need no further attempt, while the server defers others."""
 
     @property
     def about(self) -> tuple[str, str, str]:
@@ -70,12 +72,13 @@ class Outbox:
 
     def add(self, parcel: Parcel) -> Parcel:
         """What waits about the same group and follows is told together with it. Returns what holds it now."""
-        if parcel.incident.grade == Grade.CRITICAL:  # it must not wait for the backoff of an earlier message
-            pause_is_over(one for one in self.parcels.values() if one.contact == parcel.contact)
+        waiting = [one for one in self.parcels.values() if one.contact == parcel.contact]
+        if parcel.incident.grade == Grade.CRITICAL or any(one.finished for one in waiting):
+            pause_is_over(waiting)  # neither an emergency nor a reachable recipient waits for an earlier backoff
         for known in self.parcels.values():
             same = known.contact == parcel.contact and known.about == parcel.about
             if same and not known.sending and known.incident.events and parcel.incident.events:
-                known.incident = join(known.incident, parcel.incident)
+                known.incident, known.finished = join(known.incident, parcel.incident), frozenset()
                 return known
         self.parcels[parcel.id] = parcel
         return parcel

@@ -7,6 +7,7 @@ import hashlib
 import logging
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
 
@@ -19,6 +20,7 @@ from hasys.manager.telling.outdated import current_state
 from hasys.manager.telling.rules import is_past, minutes, readers, zone
 from hasys.manager.telling.threads import in_thread
 from hasys.manager.telling.ways import NotSent, send
+from hasys.manager.telling.ways.answers import PartlySent
 from hasys.manager.telling.wording import Message, Writer
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
@@ -210,9 +212,15 @@ class Teller:
         """Whatever goes wrong, the parcels are tried again."""
         refusal = ""
         try:
-            answer = await self._send(contact, self._message(contact, parcels, self.clock()))
+            finished = frozenset.intersection(*(parcel.finished for parcel in parcels))
+            answer = await self._send(
+                contact, replace(self._message(contact, parcels, self.clock()), finished=finished)
+            )
         except NotSent as error:
             refusal = str(error)
+            if isinstance(error, PartlySent):
+                for parcel in parcels:
+                    parcel.finished |= error.finished
         except Exception as error:
             log.exception("notifications: message to %s", contact.name)
             refusal = f"the manager made a mistake: {error!r}"

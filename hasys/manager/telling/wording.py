@@ -68,6 +68,8 @@ class Message:
     brief: str
     """For what takes few characters."""
     incidents: tuple[pb.Incident, ...] = ()
+    finished: frozenset[str] = frozenset()
+    """Mail addresses for which an earlier attempt was final."""
 
 
 class Writer:

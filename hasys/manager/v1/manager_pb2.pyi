@@ -546,7 +546,7 @@ class ListPeopleResponse(_message.Message):
     PEOPLE_FIELD_NUMBER: _builtins.int
     TROUBLE_FIELD_NUMBER: _builtins.int
     trouble: _builtins.str
-    """why sign-on.yaml does not count; empty: it does, or there is none"""
+    """why sign-on.yaml does not count, or why a user's groups grant no rights"""
     @_builtins.property
     def people(self) -> _containers.RepeatedCompositeFieldContainer[Global___Person]: ...
     def __init__(
@@ -2885,6 +2885,7 @@ class Delivery(_message.Message):
     ANSWER_FIELD_NUMBER: _builtins.int
     CLUSTER_FIELD_NUMBER: _builtins.int
     GROUP_FIELD_NUMBER: _builtins.int
+    FINISHED_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     contact: _builtins.str
     """its name"""
@@ -2906,6 +2907,10 @@ class Delivery(_message.Message):
     def next(self) -> _timestamp_pb2.Timestamp:
         """attempt"""
 
+    @_builtins.property
+    def finished(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """mail addresses that need no further attempt, while the server defers others"""
+
     def __init__(
         self,
         *,
@@ -2921,10 +2926,11 @@ class Delivery(_message.Message):
         answer: _builtins.str = ...,
         cluster: _builtins.str = ...,
         group: _builtins.str = ...,
+        finished: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["created", b"created", "ended", b"ended", "next", b"next"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "attempts", b"attempts", "cluster", b"cluster", "contact", b"contact", "created", b"created", "ended", b"ended", "grade", b"grade", "group", b"group", "id", b"id", "next", b"next", "state", b"state", "subject", b"subject"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "attempts", b"attempts", "cluster", b"cluster", "contact", b"contact", "created", b"created", "ended", b"ended", "finished", b"finished", "grade", b"grade", "group", b"group", "id", b"id", "next", b"next", "state", b"state", "subject", b"subject"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -17,6 +17,15 @@ class NotSent(HasysError):
     """The message did not arrive; the text is what the other side said."""
 
 
+class PartlySent(NotSent):
+    """The server deferred some recipients of a mail. The next attempt must go only to those."""
+
+    def __init__(self, answer: str, finished: frozenset[str]) -> None:
+        super().__init__(answer)
+        self.finished = finished
+        """The addresses that the server accepted or rejected permanently."""
+
+
 def said(text: bytes | str) -> str:
     """An answer, as people can read it."""
     known = text.decode("utf-8", "replace") if isinstance(text, bytes) else text

@@ -11,7 +11,7 @@ from email.message import EmailMessage
 from email.policy import SMTP
 from email.utils import format_datetime, getaddresses
 
-from hasys.manager.telling.ways.answers import PATIENCE, NotSent, said, tls
+from hasys.manager.telling.ways.answers import PATIENCE, NotSent, PartlySent, said, tls
 from hasys.manager.telling.wording import Message
 from hasys.manager.v1 import manager_pb2 as pb
 
@@ -33,8 +33,14 @@ class _ListeningTls(_Listening, smtplib.SMTP_SSL):
 
 
 def send(contact: pb.Contact, message: Message) -> str:
-    """To all recipients at once. Some may be refused while others get it: the answer says so."""
+    """Send to all recipients at once. Raises ``PartlySent`` if the server defers some, for example by greylisting.
+
+    A permanent rejection of some recipients is part of the answer.
+    """
     way = contact.mail
+    recipients = [one.addr_spec for one in _addresses(way.recipients) if one.addr_spec not in message.finished]
+    if not recipients:
+        return "the remaining recipients were removed from the contact"
     port = way.port or PORTS[way.security]
     here = socket.gethostname()
     here = here if here and here.isascii() else "localhost"
@@ -49,14 +55,17 @@ def send(contact: pb.Contact, message: Message) -> str:
                 server.starttls(context=context)
             if way.user:
                 _login(server, way.user, way.password.value)
-            refused = server.send_message(written(contact, message))
-            return "; ".join((said(server.taken), *_refusals(refused)))
+            refused = server.send_message(written(contact, message), to_addrs=recipients)
     except smtplib.SMTPRecipientsRefused as error:
         raise NotSent("; ".join(_refusals(error.recipients))) from None
     except smtplib.SMTPResponseException as error:
         raise NotSent(f"{error.smtp_code} {said(error.smtp_error)}") from None
     except smtplib.SMTPException as error:
         raise NotSent(said(str(error))) from None
+    answer = "; ".join((said(server.taken), *_refusals(refused)))
+    if deferred := {address for address, (code, _) in refused.items() if 400 <= code < 500}:
+        raise PartlySent(answer, message.finished | (set(recipients) - deferred))
+    return answer
 
 
 def _login(server: smtplib.SMTP, user: str, password: str) -> None:

@@ -6,15 +6,17 @@ import asyncio
 import json
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from email import message_from_bytes
 from email.message import EmailMessage
 from email.policy import default
+from pathlib import Path
 from typing import Any
 
 import pytest
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
 
+from hasys.manager.database import Database
 from hasys.manager.home import Home
 from hasys.manager.telling.teller import by_thread
 from hasys.manager.telling.ways import NotSent, trap
@@ -23,7 +25,7 @@ from hasys.manager.telling.wording import Message, Writer
 from hasys.manager.v1 import manager_pb2 as pb
 from tests.proofs import proves
 from tests.unit.manager.telling.happenings import event, failover, incident
-from tests.unit.manager.telling.world import NOON
+from tests.unit.manager.telling.world import NOON, World
 
 pytestmark = [
     pytest.mark.anyio,
@@ -70,16 +72,21 @@ class Box:
     def __init__(self) -> None:
         self.mails: list[EmailMessage] = []
         self.answer = "250 OK queued as 4711"
+        self.greylisted: set[str] = set()
+        self.recipients: list[list[str]] = []
 
     async def handle_RCPT(self, server: SMTP, session: Session, envelope: Envelope, to: str, options: object) -> str:
         if to.startswith("nobody"):
             return "550 no such mailbox"
+        if to in self.greylisted:
+            return "450 greylisted"
         envelope.rcpt_tos.append(to)
         return "250 OK"
 
     async def handle_DATA(self, server: SMTP, session: Session, envelope: Envelope) -> str:
         assert isinstance(envelope.content, bytes)
         self.mails.append(message_from_bytes(envelope.content, _class=EmailMessage, policy=default))  # type: ignore[arg-type]
+        self.recipients.append(envelope.rcpt_tos)
         return self.answer
 
 
@@ -146,6 +153,26 @@ async def test_the_answer_of_a_mail_server_is_told_word_for_word(served: ssl.SSL
         contact = _mail(port, authority, recipients=["kim@example.com", "nobody@example.com"])
         answer = await by_thread(contact, _message(contact))
         assert answer == "OK; nobody@example.com: 550 no such mailbox"
+
+
+async def test_a_greylisted_recipient_gets_the_mail_later_and_the_others_only_once(
+    served: ssl.SSLContext, authority: str, database: Database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    box, world = Box(), World(database, tmp_path)
+    box.greylisted.add("lee@example.com")
+    monkeypatch.setattr(world, "_send", by_thread)
+    async with _mail_server(box, "starttls", served) as port:
+        await world.start()
+        world.book.put_contact(_mail(port, authority))
+        world.book.put_rule(pb.Rule(id="r1", contacts=["c"], grade="Warning"))
+        await world.tell(event("GroupFailed", world.now))
+        await world.pass_time(60, 2)
+        assert [one.state for one in await world.book.deliveries("", 10)] == ["waiting"]
+        box.greylisted.clear()
+        await world.start()
+        await world.pass_time(60, 2)
+    assert box.recipients == [["kim@example.com"], ["lee@example.com"]]
+    assert [one.state for one in await world.book.deliveries("", 10)] == ["delivered"]
 
 
 def _closed_port() -> int:
@@ -238,6 +265,22 @@ async def test_a_service_of_apprise_is_told_and_its_refusal_too() -> None:
             else:
                 with pytest.raises(NotSent, match="429"):
                     await by_thread(contact, message)
+
+
+@pytest.mark.parametrize("trusted_by", ["contact", "machine", "nobody"])
+async def test_a_service_with_a_private_ca_is_reached_if_the_contact_or_the_machine_trusts_it(
+    trusted_by: str, served: ssl.SSLContext, home: Home, authority: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
+        monkeypatch.delenv(name, raising=False)
+    if trusted_by == "machine":
+        monkeypatch.setenv("SSL_CERT_FILE", str(home.certificate()[0]))
+    async with _web_server("200 OK", served) as (port, asked):
+        service = pb.Service(url=pb.Secret(value=f"jsons://{HERE}:{port}"))
+        contact = pb.Contact(language="en", service=service, authority=authority if trusted_by == "contact" else "")
+        with pytest.raises(NotSent) if trusted_by == "nobody" else nullcontext():
+            await by_thread(contact, _message(contact))
+    assert len(asked) == (trusted_by != "nobody")
 
 
 # ------------------------------------------------------------ syslog, traps
