@@ -15,6 +15,7 @@ from hasys.directories import exposure, holding, talk, watermark
 from hasys.directories.inspection import HEARTBEAT_LAG
 from hasys.quarantine import Quarantine
 from tests.directories.stage import GROUP, Node, Stage, stage, until
+from tests.directories.test_rounds import apart
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 ORIGINAL, STRAY = b"original" * 50_000, b"stray"
@@ -177,6 +178,28 @@ def test_a_replica_of_the_previous_release_is_judged_by_the_time_of_its_metadata
     n1.write()
     assert pair.same() == before
     assert quarantined(n2) == {STRAY + ORIGINAL[len(STRAY) :]}
+
+
+def test_a_modified_replica_at_another_site_is_repaired(tmp_path: Path) -> None:
+    with stage(tmp_path, round_every=0.5) as s:
+        apart(s)
+        home, remote = s.nodes
+        (home.path / "books").mkdir()
+        (home.path / "books/ledger").write_bytes(ORIGINAL)
+        s.begin()
+        until(lambda: is_consistent(remote), "the remote replica is consistent", remote)
+        remote.stop()
+        exposure.uncover(str(remote.path))
+        overwrite(remote)
+        remote.start()
+        until(lambda: "changed while" in remote.told() and is_consistent(remote), "it is repaired", remote)
+        assert (remote.path / "books/ledger").read_bytes() == ORIGINAL
+        assert quarantined(remote) == {STRAY + ORIGINAL[len(STRAY) :]}
+
+
+def is_consistent(remote: Node) -> bool:
+    notes = remote.state.notes
+    return notes is not None and bool(notes.until and notes.line) and not notes.joining and not notes.modified
 
 
 def test_a_protected_replica_is_not_inspected(pair: Stage) -> None:
