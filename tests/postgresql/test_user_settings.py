@@ -6,13 +6,14 @@ import dataclasses
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+import anyio
 import asyncpg
 import pytest
 
 from hasys.postgresql import pairing, shutdown, typos
 from hasys.postgresql.port import State
 from hasys.postgresql.settings import verifier
-from tests.postgresql.stage import PORT, Node, Stage, missing, stage
+from tests.postgresql.stage import PORT, PROGRAMS, Node, Stage, missing, stage
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(missing), reason=missing)]
 
@@ -102,6 +103,31 @@ async def test_a_hanging_archive_command_does_not_hold_a_switchover(monkeypatch:
         await two.until(lambda: bool(first.signal(0, "sleep")))
         await switch_over(two)
         assert await second.rows() == [1]
+        assert State.REWINDING not in first.states
+
+
+async def test_a_logical_consumer_that_reads_nothing_does_not_hold_a_switchover(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Its sender blocks on a full socket, and PostgreSQL writes no shutdown checkpoint before that sender has ended."""
+    monkeypatch.setattr("hasys.postgresql.copy.STOP", 3600)
+    async with pair("wal_level = logical\nwal_sender_timeout = 0") as two:
+        first = two.primary
+        await first.ask("create table wide (t text)")
+        await first.ask("alter table wide alter t set storage external")
+        await first.ask("create publication everything for all tables")
+        await first.ask("select from pg_create_logical_replication_slot('changes', 'pgoutput')")
+        await first.ask("insert into wide select repeat('x', 100000) from generate_series(1, 30)")
+        command = [PROGRAMS / "pg_recvlogical", "-h", first.cluster.socket, "-p", str(PORT), "-U", "postgres"]
+        command += ["-d", "postgres", "-S", "changes", "--start", "--no-loop", "-f", "-"]
+        command += ["-o", "proto_version=1", "-o", "publication_names=everything"]
+        async with await anyio.open_process(command) as consumer:
+            try:
+                assert consumer.stdout is not None
+                await consumer.stdout.receive(1)  # nothing else is read, so the consumer blocks on its output
+                await switch_over(two)
+            finally:
+                consumer.kill()
         assert State.REWINDING not in first.states
 
 
