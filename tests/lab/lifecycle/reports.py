@@ -72,11 +72,13 @@ def check_downtime(world: World) -> None:
         return (f"{workload.name}: {error}" for error in downtime_errors(measured, reported, unknown))
 
     def mismatch() -> str:
-        return "; ".join(error for workload in world.workloads for error in errors(workload))
+        compared = (workload for workload in world.workloads if workload.name not in world.unreportable)
+        return "; ".join(error for workload in compared for error in errors(workload))
 
     if since:
         eventually(mismatch, "the availability report did not match the client", timeout=20)
     world.reported_until = until
+    world.unreportable.clear()
     world.unobserved = {workload.name: world.manager.report(workload.name).unobserved for workload in world.workloads}
 
 

@@ -186,7 +186,7 @@ def delete_and_apply(world: World, chance: Random) -> None:
     if (active := world.active(workload.name)) in ("n1", "n2"):
         world.command(active, "delete", "group", workload.name)
         world.command(active, "apply", "-f", "-", feed=workload.manifest(first_copy=active))
-        world.reported_until = 0.0  # A group that does not exist has no downtime.
+        world.unreportable.add(workload.name)  # A group that does not exist has no downtime.
         restore(world, chance)
 
 
@@ -257,6 +257,8 @@ def disaster(world: World, chance: Random) -> None:
     reports.expect_cluster_alert(world)
     _recover_at_dr_site(world)
     observe(world)
+    # A group that exists only at the first site may serve for some seconds, in a log that the site then abandons.
+    world.unreportable.update(workload.name for workload in world.workloads if not workload.is_replicated)
     _power_on(world, chance.sample(home, len(home)))
     eventually(lambda: _members_not_ready(world.status(DR_NODE)), "the first site did not rejoin")
     _move_site(world, DR_NODE, chance.choice(("n1", "n2")))

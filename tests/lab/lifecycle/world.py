@@ -47,7 +47,9 @@ class World:
     whole_at: float = field(default_factory=time.time)
     """The last wall-clock time at which every replica was known to be in sync."""
     reported_until: float = 0.0
-    """The wall-clock time up to which the availability report has been checked. Zero skips the next comparison."""
+    """The wall-clock time up to which the availability report has been checked."""
+    unreportable: set[str] = field(default_factory=set)
+    """The groups whose downtime since then the manager cannot know, for a reason that the manual gives."""
     unobserved: dict[str, float] = field(default_factory=dict)
     """The seconds of each group that the report had declared as unobserved by then."""
     _quarantined: dict[tuple[str, str], tuple[str, set[int]]] = field(default_factory=dict)
