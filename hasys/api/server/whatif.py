@@ -15,7 +15,7 @@ from hasys.api.server.operations import check
 from hasys.model.errors import NotFound, Unavailable
 from hasys.model.records import OperationState
 from hasys.model.view import Group, View
-from hasys.placement import choice, whatif
+from hasys.placement import choice, destinations, whatif
 from hasys.store.machine import Machine
 from hasys.store.status import StatusSource
 from hasys.store.values import operation_of
@@ -102,7 +102,8 @@ class WhatIf:
                 continue  # the other nodes of its farm serve
             one = answer.groups.add(name=name, node=fate.before, target=fate.node, reason=fate.reason, alone=fate.alone)
             for node in choice.ranked(group):
-                why = choice.why_not(node, group, view) or choice.unable(node, group, view)
+                target = destinations.once_prepared(group, node, view) if node == fate.node else group
+                why = choice.why_not(node, target, view) or choice.unable(node, group, view)
                 if node != fate.before and why:
                     one.obstacles[node] = why
                 if gate := choice.gated(node, group):
