@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from hasys.cli import managers, managerservice
+from hasys.cli import managers, managerservice, notifier
 from hasys.cli.extras import needs
 from hasys.model.lines import log_to_stderr
 
@@ -24,6 +24,7 @@ for _command in (
     managers.revoke,
     managerservice.install,
     managerservice.link,
+    notifier.notifier,
 ):
     manager.add_command(_command)
 

@@ -6,6 +6,7 @@ import asyncio
 import os
 import shlex
 import sys
+from dataclasses import dataclass
 from pathlib import Path
 
 import click
@@ -16,7 +17,84 @@ from hasys.cli.install import UNIT_DIR
 from hasys.cli.language import tell
 from hasys.model.errors import Refused
 
-UNIT = "hasys-manager.service"
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """A systemd service that runs as a user of its own and can write only to /var/lib/NAME."""
+
+    name: str
+    description: str
+
+    @property
+    def unit(self) -> str:
+        return f"{self.name}.service"
+
+    def unit_text(self, arguments: list[str], certificate: tuple[Path, Path] | None = None) -> str:
+        """Return the unit that runs hasys with these arguments."""
+        command = [sys.executable, "-P", "-m", "hasys", *arguments]
+        secrets, own = "", ""
+        if certificate is not None:  # its user may not read root's files: systemd hands them over
+            secrets = f"LoadCredential=page.crt:{certificate[0]}\nLoadCredential=page.key:{certificate[1]}\n"
+            own = " --certificate %d/page.crt --key %d/page.key"
+        text = f"""\
+[Unit]
+Description=hasys {self.description}
+Wants=network-online.target
+After=network-online.target
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+SyslogIdentifier={self.name}
+ExecStart={shlex.join(command).replace("%", "%%")}{own}
+{secrets}Restart=always
+RestartSec=1s
+DynamicUser=yes
+StateDirectory={self.name}
+StateDirectoryMode=0700
+AmbientCapabilities=CAP_NET_BIND_SERVICE
+CapabilityBoundingSet=CAP_NET_BIND_SERVICE
+NoNewPrivileges=yes
+ProtectSystem=strict
+ProtectHome=read-only
+PrivateTmp=yes
+PrivateDevices=yes
+ProtectKernelTunables=yes
+ProtectKernelModules=yes
+ProtectControlGroups=yes
+RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
+MemoryMax=1G
+
+[Install]
+WantedBy=multi-user.target
+"""
+        return unitfiles.marked(self.unit, text)
+
+    def start(self, text: str) -> None:
+        """Write the unit, enable it and start it."""
+        if not os.access(UNIT_DIR, os.W_OK):
+            raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
+        unitfiles.write({self.unit: text}, UNIT_DIR, Path("/etc/hasys"))
+        systemd.enable_and_start(self.unit)
+        tell(f"{self.unit} runs; its log: journalctl -u {self.unit}")
+
+    def remove(self) -> None:
+        """Stop the service and remove its unit."""
+        file = UNIT_DIR / self.unit
+        if not file.exists():
+            tell(f"no {self.unit} in {UNIT_DIR}")
+            return
+        if not os.access(UNIT_DIR, os.W_OK):
+            raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
+        if systemd.runs():
+            systemd.stop_and_disable(self.unit, [self.unit], systemd.PATIENCE)
+        file.unlink()
+        if systemd.runs():
+            systemd.reload()
+        tell(f"{self.unit} is stopped and removed; its data stay in /var/lib/{self.name}")
+
+
+MANAGER = Service("hasys-manager", "manager: the web page for people")
 
 
 @click.command()
@@ -37,20 +115,17 @@ def install(listen: str, certificate: Path | None, key: Path | None, proxy: str,
     if (certificate is None) != (key is None):
         raise click.UsageError("give --certificate and --key together, or neither")
     if remove:
-        _remove()
+        MANAGER.remove()
         return
     options = ["--listen", listen, *(["--proxy", proxy] if proxy else [])]
-    text = unitfiles.marked(UNIT, _unit(options, (certificate, key) if certificate and key else None))
+    arguments = ["manager", "run", "--data", "/var/lib/hasys-manager", *options]
+    text = MANAGER.unit_text(arguments, (certificate, key) if certificate and key else None)
     if not start:
         click.echo(text)
         return
     with needs("manager"):
         from hasys.manager.home import Home, usual_folder
-    if not os.access(UNIT_DIR, os.W_OK):
-        raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
-    unitfiles.write({UNIT: text}, UNIT_DIR, Path("/etc/hasys"))
-    systemd.enable_and_start(UNIT)
-    tell(f"{UNIT} runs; its log: journalctl -u {UNIT}")
+    MANAGER.start(text)
     _print_link(Home(usual_folder()), "", "")
 
 
@@ -77,58 +152,3 @@ def _print_link(home: object, database: str, name: str) -> None:
     if made.token:
         tell("Open this once, within a day:")
     click.echo(made.url)
-
-
-def _remove() -> None:
-    unit = UNIT_DIR / UNIT
-    if not unit.exists():
-        tell(f"no {UNIT} in {UNIT_DIR}")
-        return
-    if not os.access(UNIT_DIR, os.W_OK):
-        raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
-    if systemd.runs():
-        systemd.stop_and_disable(UNIT, [UNIT], systemd.PATIENCE)
-    unit.unlink()
-    if systemd.runs():
-        systemd.reload()
-    tell(f"{UNIT} is stopped and removed; its data stay in /var/lib/hasys-manager")
-
-
-def _unit(options: list[str], certificate: tuple[Path, Path] | None) -> str:
-    command = [sys.executable, "-P", "-m", "hasys", "manager", "run", "--data", "/var/lib/hasys-manager", *options]
-    secrets, own = "", ""
-    if certificate is not None:  # its user may not read root's files: systemd hands them over
-        secrets = f"LoadCredential=page.crt:{certificate[0]}\nLoadCredential=page.key:{certificate[1]}\n"
-        own = " --certificate %d/page.crt --key %d/page.key"
-    return f"""\
-[Unit]
-Description=hasys manager: the web page for people
-Wants=network-online.target
-After=network-online.target
-StartLimitIntervalSec=0
-
-[Service]
-Type=notify
-SyslogIdentifier=hasys-manager
-ExecStart={shlex.join(command).replace("%", "%%")}{own}
-{secrets}Restart=always
-RestartSec=1s
-DynamicUser=yes
-StateDirectory=hasys-manager
-StateDirectoryMode=0700
-AmbientCapabilities=CAP_NET_BIND_SERVICE
-CapabilityBoundingSet=CAP_NET_BIND_SERVICE
-NoNewPrivileges=yes
-ProtectSystem=strict
-ProtectHome=read-only
-PrivateTmp=yes
-PrivateDevices=yes
-ProtectKernelTunables=yes
-ProtectKernelModules=yes
-ProtectControlGroups=yes
-RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
-MemoryMax=1G
-
-[Install]
-WantedBy=multi-user.target
-"""

@@ -26,6 +26,9 @@ from hasys.manager.database import Database
 from hasys.manager.demo import GUEST, Demo, admit_guest
 from hasys.manager.home import Home
 from hasys.manager.live import sees
+from hasys.manager.notifier.coordinator import MANAGER, Coordinator
+from hasys.manager.notifier.registry import Registry
+from hasys.manager.notifier.service import Notifiers
 from hasys.manager.outages.log import OutageLog
 from hasys.manager.past.events import Events
 from hasys.manager.past.figures import Figures as KeptFigures
@@ -93,6 +96,7 @@ class Manager:
         self._book = Book(database, vault)
         self._teller = Teller(self._book, self.clusters)
         self.clusters.on_events += [self._recorder.told, self._teller.told]
+        coordinator = Coordinator(MANAGER, self._teller, self.clusters, time.monotonic)
         self._acknowledged = Acknowledged(database, self.clusters, time.time)
         self._demo = Demo(given["demo"], self.clusters.changed) if "demo" in given else None
         guest = (GUEST, os.environ.get("HASYS_DEMO", "")) if self._demo is not None else ("", "")
@@ -100,6 +104,7 @@ class Manager:
         operates = partial(_operates, clusters)
         self.methods = table(
             methods(Door(accounts, sessions, sign_on, guest), Needs.NOBODY),
+            methods(Notifiers(Registry(settings.home), coordinator, self._book, clusters), Needs.NOBODY),
             methods(Own(accounts, sessions), Needs.PERSON),
             methods(People(accounts, sessions, clusters, sign_on), Needs.ADMINISTRATOR),
             methods(services.Clusters(clusters, accounts), Needs.ADMINISTRATOR, list=Needs.PERSON),

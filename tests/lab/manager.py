@@ -17,6 +17,8 @@ from typing import Any
 from hasys.lab.cluster import hasys_command
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, in_netns, until
+from hasys.manager.v1 import manager_pb2 as pb
+from tests.lab.typist import typed
 from tests.lab.watched import Cluster, Lab
 
 PORT = 7443
@@ -99,6 +101,7 @@ class Manager:
     def __init__(self, cluster: Cluster, machine: Machine | None = None) -> None:
         """Start the manager on ``machine``, by default the client's. The cluster must have a majority."""
         self._lab = cluster.lab
+        self._context = cluster.client_settings
         self.machine = machine or cluster.lab.client
         self.home = cluster.lab.record.data / "manager"
         self.log = cluster.lab.record.data / "manager.log"
@@ -126,6 +129,42 @@ class Manager:
         self._spawn()
         until(lambda: "hasys manager: https" in self.log.read_text(), START, "the manager to start")
 
+    def add_notifier(self, member: str) -> None:
+        """Set up a fallback notifier on a member with the documented commands, and start it."""
+        data = self._lab.record.data
+        invite = ("manager", "notifier", "invite", member, "--data", str(self.home))
+        notifier_token = _hasys(self.machine, *invite).splitlines()[-1]
+        invite_to_cluster = ("manager", "invite", f"notifier-{member}", "--ceiling", "viewer")
+        cluster_token = _hasys(self.machine, "--context", str(self._context), *invite_to_cluster).splitlines()[-1]
+        machine = self._lab.machines[member]
+        _hasys(
+            machine,
+            "manager",
+            "notifier",
+            "join",
+            notifier_token,
+            cluster_token,
+            "--data",
+            str(data / f"notifier-{member}"),
+        )
+        self.start_notifier(member)
+
+    def start_notifier(self, member: str) -> None:
+        """Start a member's notifier, for example after a power cycle."""
+        directory = self._lab.record.data / f"notifier-{member}"
+        with directory.with_suffix(".log").open("ab") as log:
+            argv = (*hasys_command(), "manager", "notifier", "run", "--data", str(directory))
+            self._lab.machines[member].spawn(*argv, output=log.fileno())
+
+    def wait_notifiers(self, *members: str) -> None:
+        """Wait until these notifiers have fetched settings that name all of them."""
+
+        def knows_all(member: str) -> bool:
+            file = self._lab.record.data / f"notifier-{member}" / "peers"
+            return file.exists() and set(members) <= set(pb.NotifierSettings.FromString(file.read_bytes()).peers)
+
+        until(lambda: all(map(knows_all, members)), START, "the notifiers to fetch their settings")
+
     def call(self, method: str, /, **request: object) -> dict[str, Any]:
         """Call the manager's API as its administrator, for example ``call("Past/Events", text="group:web")``."""
 
@@ -152,6 +191,13 @@ class Manager:
         row: dict[str, Any] = next((one for one in rows if one["group"] == group), {})
         down, unobserved = (float(row.get(name, "0s").removesuffix("s")) for name in ("down", "unobserved"))
         return Report(down, unobserved, row.get("interruptions", []))
+
+
+def _hasys(machine: Machine, *argv: str) -> str:
+    done = typed(machine, argv, timeout=START)
+    if done.status:
+        raise LabError(f"hasys {' '.join(argv[:3])}: {done.err or done.out}")
+    return done.out.strip()
 
 
 def _month() -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import Enum, auto
 
 from hasys.manager.telling.incidents import join
 from hasys.manager.telling.rules import is_open, is_silent, matches
@@ -18,6 +19,14 @@ MACHINES = ("syslog", "trap")
 """Ways to other systems, which are told everything at any time."""
 SILENCED = "silenced"
 WAITING, DELIVERED, FAILED, DROPPED = "waiting", "delivered", "failed", "dropped"
+
+
+class Decision(Enum):
+    """What to do with a parcel that is ready, if other processes can send it too."""
+
+    SEND = auto()
+    WAIT = auto()
+    DISCARD = auto()
 
 
 @dataclass(slots=True, eq=False)

@@ -15,7 +15,7 @@ from hasys.manager.clusters import Cluster
 from hasys.manager.telling.book import Book, new_id
 from hasys.manager.telling.conditions import ConditionMonitor
 from hasys.manager.telling.incidents import OLD
-from hasys.manager.telling.outbox import DELIVERED, DROPPED, FAILED, WAITING, Parcel, pause_is_over
+from hasys.manager.telling.outbox import DELIVERED, DROPPED, FAILED, WAITING, Decision, Parcel, pause_is_over
 from hasys.manager.telling.outdated import current_state
 from hasys.manager.telling.rules import is_past, minutes, readers, zone
 from hasys.manager.telling.threads import in_thread
@@ -58,7 +58,14 @@ class Teller:
         clock: Callable[[], float] = time.time,
         monotonic: Callable[[], float] = time.monotonic,
         send: Send = by_thread,
+        sender: str = "",
     ) -> None:
+        """``sender`` is the member on which a fallback notifier runs. It is empty in the manager."""
+        self.decide: Callable[[Parcel], Decision] = lambda parcel: Decision.SEND
+        self.on_delivered: Callable[[Sequence[Parcel]], None] = lambda parcels: None
+        self.last_turn = monotonic()
+        """When the loop last completed a turn."""
+        self._sender = sender
         self.book = book
         self.clock = clock
         self._clusters = clusters
@@ -103,7 +110,7 @@ class Teller:
             book.put_parcel(parcel)
         for parcel in leaving.dropped:
             book.put_parcel(parcel, DROPPED, now)
-        sendable = {contact: self._sendable(parcels) for contact, parcels in leaving.ready.items()}
+        sendable = {contact: self._sendable(parcels, now) for contact, parcels in leaving.ready.items()}
         ready = [(book.contacts[contact], parcels) for contact, parcels in sendable.items() if parcels]
         for _, parcels in ready:
             for parcel in parcels:
@@ -112,6 +119,7 @@ class Teller:
         for contact, parcels in ready:
             self._start(self._deliver(contact, parcels))
         self._beat()
+        self.last_turn = self._monotonic()
         if self._monotonic() - self._pruned > 3600:
             self._pruned = self._monotonic()
             await book.prune(now - KEPT)
@@ -132,7 +140,7 @@ class Teller:
         """Was it taken, and what did the other side say?"""
         now = self.clock()
         try:
-            answer = await self._send(contact, Writer(contact).test(new_id(now), now))
+            answer = await self._send(contact, Writer(contact, self._sender).test(new_id(now), now))
         except NotSent as error:
             return False, str(error)
         if contact.id in self.book.contacts:
@@ -179,10 +187,21 @@ class Teller:
                 book.gather(cluster.id, cluster.name, event, 0.0, now)
                 book.put_followed(cluster.id)
 
-    def _sendable(self, parcels: Sequence[Parcel]) -> list[Parcel]:
-        """Hold back messages for the few seconds in which it is unclear whether their cluster is still up."""
+    def _sendable(self, parcels: Sequence[Parcel], now: float) -> list[Parcel]:
+        """Select the parcels that this process sends now, and discard those that another process has sent.
+
+        Messages are held back for the few seconds in which it is unclear whether their cluster is still up.
+        """
         undecided = {cluster.id for cluster in self._clusters if cluster.outages.is_undecided}
-        return [parcel for parcel in parcels if parcel.incident.cluster not in undecided]
+        found = []
+        for parcel in parcels:
+            decision = Decision.WAIT if parcel.incident.cluster in undecided else self.decide(parcel)
+            if decision is Decision.SEND:
+                found.append(parcel)
+            elif decision is Decision.DISCARD:
+                parcel.answer = "already sent by another notifier"
+                self.book.put_parcel(parcel, DROPPED, now)
+        return found
 
     def _as_of_now(self, incident: pb.Incident) -> pb.Incident:
         """Return a copy of a queued incident that names the current state if its headline is outdated."""
@@ -231,6 +250,8 @@ class Teller:
             else:
                 parcel.attempts, parcel.answer, state, ended = parcel.attempts + 1, answer, DELIVERED, now
             self.book.put_parcel(parcel, state, ended)
+        if not refusal:
+            self.on_delivered(parcels)
         self._note(contact, refusal)
         await self._write()
 
@@ -245,7 +266,7 @@ class Teller:
         key = hashlib.sha256(" ".join(sorted(parcel.id for parcel in parcels)).encode()).hexdigest()[:32]
         incidents = [self._as_of_now(parcel.incident) for parcel in parcels if parcel.incident.events]
         if incidents:
-            return Writer(contact).about(incidents, key, now)
+            return Writer(contact, self._sender).about(incidents, key, now)
         groups = [(cluster.name, view) for cluster in self._clusters for view in cluster.picture.views()]
         wrong = [(f"{name}/{view.name}", said) for name, view in groups if (said := _wrong(view))]
         silent = [cluster.name for cluster in self._clusters if cluster.trouble or cluster.outages.is_lost]

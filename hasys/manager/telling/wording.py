@@ -32,6 +32,7 @@ _WORDS = {
         "more": "{subject}, and {count} more", "others": "and {count} more: see the page",
         "late": "This is not new: it happened earlier and is told only now.",
         "moved": "{group} runs on {node} after a failover", "cluster": "Cluster",
+        "sender": "Sent by the fallback notifier on {node}.",
         "sign": "Sign of life", "earlier": "{current} (earlier: {subject})",
         "test": "hasys: a test message", "tested": "{name} is told in this way. Nothing has happened.",
         "daily": "hasys watches: {groups} groups, {wrong} not well",
@@ -45,6 +46,7 @@ _WORDS = {
         "more": "{subject} 외 {count}건", "others": "외 {count}건은 관리 페이지에서 볼 수 있습니다",
         "late": "지난 일을 이제 알립니다.",
         "moved": "{group} 그룹이 장애 절체되어 {node} 노드에서 실행 중입니다", "cluster": "클러스터",
+        "sender": "{node} 노드의 예비 알림 서비스가 보낸 메시지입니다.",
         "sign": "생존 신호", "earlier": "{current} (이전: {subject})",
         "test": "hasys 시험 메시지", "tested": "{name} 연락처에는 이렇게 알립니다. 아무 일도 일어나지 않았습니다.",
         "daily": "hasys 감시 중: 그룹 {groups}개 중 {wrong}개에 문제가 있습니다",
@@ -75,8 +77,10 @@ class Message:
 class Writer:
     """For one contact."""
 
-    def __init__(self, contact: pb.Contact) -> None:
+    def __init__(self, contact: pb.Contact, sender: str = "") -> None:
+        """``sender`` is the member whose fallback notifier sends the message, or empty for the manager."""
         self._contact = contact
+        self._sender = sender
         self._words = _WORDS["ko" if contact.language == "ko" else "en"]
         self._zone = zone(contact.time_zone)
 
@@ -95,7 +99,7 @@ class Writer:
         if len(found) > INCIDENTS:
             text += [self._say("others", count=len(found) - INCIDENTS), ""]
         link = self._link(worst if len(found) == 1 else None)
-        lines = "\n".join((*text, link)).strip() + "\n"
+        lines = "\n".join((*text, *self._signature(), link)).strip() + "\n"
         head = f"[{mark}] {shorten(subject, SUBJECT)}"
         short = shorten(f"{head} - {worst.cluster_name}\n{self._cause(worst)}".strip(), BRIEF - len(link) - 1)
         subject = f"{head} - {shorten(worst.cluster_name, 40)}"
@@ -104,7 +108,7 @@ class Writer:
     def test(self, key: str, now: float) -> Message:
         """By the button of the page."""
         said = self._say("tested", name=self._contact.name)
-        return self._plain(key, now, self._words["test"], [said])
+        return self._plain(key, now, self._words["test"], [said, *self._signature()])
 
     def daily(
         self, key: str, now: float, groups: int, wrong: Iterable[tuple[str, str]], unheard: Iterable[str]
@@ -154,6 +158,9 @@ class Writer:
             lines.append(self._say("others", count=left))
         lines += ["", f"{self._words['cluster']}: {incident.cluster_name}"]
         return [shorten(line, LINE) for line in lines]
+
+    def _signature(self) -> list[str]:
+        return [self._say("sender", node=self._sender)] if self._sender else []
 
     def _cause(self, incident: pb.Incident) -> str:
         """What began it."""

@@ -1,0 +1,47 @@
+"""Alerts still go out, once, when the manager dies with the node on which it ran."""
+
+from __future__ import annotations
+
+import time
+
+from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
+from tests.lab.manager import Manager
+from tests.lab.stage import GROUP, VIP, WEB_SERVER, lab_or_skip
+from tests.lab.watched import Cluster
+
+ALERT_WITHIN = 15.0
+
+
+def test_surviving_members_send_the_alerts_of_a_manager_that_died_with_its_node() -> None:
+    with lab_or_skip() as lab:
+        cluster = Cluster(lab)
+        cluster.start()
+        cluster.wait_ready(60)
+        cluster.apply(group_manifest(GROUP) + address_manifest(f"{VIP}/24") + application_manifest(WEB_SERVER))
+        assert cluster.wait_settled(GROUP) == "n1"
+        manager = Manager(cluster, cluster.machine("n1"))
+        for member in ("n2", "w"):
+            manager.add_notifier(member)
+        manager.wait_notifiers("n2", "w")
+        receiver, n2, witness = manager.receiver, cluster.machine("n2").address(), cluster.machine("w").address()
+
+        first = time.monotonic()
+        lab.power_off("n1")
+        failover = receiver.wait("FailoverStarted", first)
+        print(f"failover alert after {failover.received - first:.1f} s: {failover.subject}")
+        assert "Sent by the fallback notifier on n2." in failover.body["text"]
+        receiver.wait("ManagerUnreachable", first)
+        assert [one.sender for one in receiver.since(first, "FailoverStarted")] == [n2]
+
+        second = time.monotonic()
+        lab.power_off("n2")
+        outage = receiver.wait("MajorityLost", second)
+        print(f"outage alert after {outage.received - second:.1f} s: {outage.subject}")
+        assert (outage.sender, outage.subject[:10]) == (witness, "[Critical]")
+        assert outage.received - second < ALERT_WITHIN
+
+        lab.power_on("n1")
+        lab.power_on("n2")
+        manager.restart()
+        assert receiver.wait("MajorityRestored", second).sender == witness
+        receiver.wait("ManagerReachable", second)
