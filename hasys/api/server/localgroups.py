@@ -10,10 +10,11 @@ import asyncio
 import logging
 import math
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 from hasys.config import NodeConfig
-from hasys.model.errors import HasysError
+from hasys.guard import fields, protocol
 from hasys.model.farms import farm_of
 from hasys.v1 import api_pb2 as api
 
@@ -46,24 +47,32 @@ class LocalGroups:
     async def _held_groups(self) -> Mapping[str, bool] | None:
         if not self._config.me.runs_groups:
             return {}
-        from hasys.guard.client import connect  # a witness has no guard, and saves the memory of these modules
-
         async with self._lock:
             clock = asyncio.get_running_loop().time
             if clock() - self._queried >= CACHE_SECONDS:
                 try:
-                    async with connect(self._config.guard_socket, timeout=GUARD_TIMEOUT) as guard:
-                        self._held = held_groups(await guard.status())
-                except HasysError as error:
-                    log.debug("cannot query the guard for the status: %s", error)
+                    self._held = held_groups(await _guard_status(self._config.guard_socket))
+                except (OSError, ValueError, KeyError, fields.BadMessage) as error:
+                    log.debug("cannot query the guard for the status: %r", error)
                     self._held = None
                 self._queried = clock()
             return self._held
 
 
+async def _guard_status(socket: Path) -> dict[str, Any]:
+    """Send one request to the guard. The agent's client is not used, because it would load anyio into the store."""
+    async with asyncio.timeout(GUARD_TIMEOUT):
+        reader, writer = await asyncio.open_unix_connection(socket, limit=protocol.MAX_ANSWER)
+        try:
+            writer.write(fields.encode({"id": 1, **protocol.request_to_json(protocol.Status())}))
+            return fields.parse_object(await reader.readline(), protocol.MAX_ANSWER)
+        finally:
+            writer.close()
+
+
 def held_groups(guard_status: Mapping[str, Any]) -> dict[str, bool]:
     """Return the groups that the guard permits, each with whether an operator forced it. A farm counts as held if its
     instance on this node is."""
-    forced = {farm_of(one["group"]) for one in guard_status["oaths"] if not one.get("byPolicy")}
+    forced = {farm_of(one["group"]) for one in guard_status.get("oaths", ()) if not one.get("byPolicy")}
     permitted = {farm_of(one["group"]) for one in guard_status["groups"] if one["permitted"]}
     return {name: name in forced for name in permitted}
