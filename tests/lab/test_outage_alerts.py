@@ -11,6 +11,7 @@ import pytest
 
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from hasys.lab.instruments import Probe
+from hasys.lab.shell import until
 from tests.lab.manager import Alert, Manager
 from tests.lab.stage import GROUP, PORT, VIP, WEB_SERVER, lab_or_skip
 from tests.lab.watched import Cluster
@@ -103,6 +104,11 @@ def test_two_nodes_alert_without_counting_downtime_while_the_active_keeps_servin
         alert = stage.expect_critical("MajorityLost", lost)
         assert "groups still running: web" in alert.subject
         assert "GroupDown" not in alert.reasons
+        assert stage.manager.report(GROUP).unobserved == 0
+
+        stage.manager.machine.kill("manager")
+        stage.manager.restart()
+        until(lambda: stage.manager.report(GROUP).unobserved > 0, 30, "the report to show the manager's absence")
         stage.recover("MajorityRestored")
         stage.compare_downtime(lost, down)
-        assert stage.manager.report(GROUP).unobserved == 0
+        assert len(stage.manager.receiver.since(lost, "MajorityLost")) == 1

@@ -45,6 +45,7 @@ LABELS = {
     "cli/support.py": "the name and the stamps of a file for who helps",
     "manager/certificate.py": "from when to when a new certificate is valid",
     "manager/links.py": "until when the link for a person is valid",
+    "manager/notifier/process.py": "the hours of notification rules, and the age of events",
     "manager/serving.py": "sessions of people, and the dates of what they look back at",
     "manager/signon/__init__.py": "until when the word of a company's login counts",
     "manager/telling/teller.py": "when people are told, and until when they are not",
