@@ -12,6 +12,8 @@ from hasys.store.raft.transport import Transport
 
 def status_of(core: Core, transport: Transport, broken: Mapping[str, Sequence[str]], now: float) -> EngineStatus:
     """``broken``: member -> where else it is not reached, besides what consensus notices."""
+    # The core's clock advances only with events, and a member that cannot lead has none while the others are silent.
+    silence = core.elections.silence() + max(0.0, now - core.now)
     return EngineStatus(
         role=core.role,
         leader=core.leader,
@@ -33,7 +35,7 @@ def status_of(core: Core, transport: Transport, broken: Mapping[str, Sequence[st
         number=core.membership.number,
         rival=core.rivals.rival(),
         behind=core.rivals.behind,
-        silent=0.0 if core.elections.hears_leader() else min(core.elections.silence(), now - core.admission.started),
+        silent=0.0 if core.elections.hears_leader() else min(silence, now - core.admission.started),
     )
 
 
