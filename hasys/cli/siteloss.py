@@ -90,6 +90,8 @@ def _local_replicas(group: Group, state: Machine, config: NodeConfig) -> list[Lo
     members = group.record.directories.members
     if (directories := at_site(config.data_dir, group.name)) is not None and not directories.mixed:
         found.append(LocalReplica(directories.until, directories.clock))
+    elif directories is not None and directories.modified:
+        found.append(LocalReplica(fault="its replica here was modified while hasys was not running"))
     elif directories is not None or has_no_directory_replica(group, config.name):
         found.append(LocalReplica(fault="its copy here never had a whole state, or was just being brought up to date"))
     elif members and config.name not in members:

@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from hasys.model.view import Group
 from hasys.placement.choice import ranked
-from hasys.placement.directories import is_mixed
+from hasys.placement.directories import is_mixed, is_modified
 
 _UNUSABLE = ("Broken", "Copying", "Rewinding")
 
@@ -30,6 +30,7 @@ def _is_reported_unusable(group: Group, node: str) -> bool:
         any(state in _UNUSABLE for state in states)
         or broken_directory
         or is_mixed(node, group)
+        or is_modified(node, group)
         or has_no_directory_replica(group, node)
     )
 

@@ -57,3 +57,11 @@ def test_a_group_does_not_start_on_a_directory_that_was_never_replicated(monkeyp
     sites.directory("n1", "n2")
     found = forecast(sites, monkeypatch, LocalReplica())
     assert (found.text.startswith("does not start"), found.local_is_usable) == (True, False)
+
+
+def test_a_group_does_not_start_on_a_directory_that_was_modified_outside_hasys(monkeypatch: pytest.MonkeyPatch) -> None:
+    sites = TwoSites("n1", "n2", "dr1")
+    sites.directory("n1", "n2", dr1=20)
+    found = forecast(sites, monkeypatch, LocalReplica(), AtSite(60, "n1", mixed=True, modified=True))
+    assert found.text == "does not start: its replica here was modified while hasys was not running"
+    assert not found.local_is_usable
