@@ -67,6 +67,8 @@ class Alone:
     def _may_take(self, group: str, now: float) -> bool:
         """Policy alone-allowed."""
         keeper, book = self._keeper, self._ledger.book
+        if group in keeper.contested:
+            return False
         last = group in book.tokens  # it ran here last: nothing that the other node had lives on
         wait = keeper.alone_after if last else max(keeper.alone_after, self.standbys[group].outlives)
         silent = keeper.alone(now) and now - max(self._heard, keeper.answered_at) >= wait

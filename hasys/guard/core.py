@@ -11,9 +11,10 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import replace
 
-from hasys.guard import alone, journal
+from hasys.guard import alone, duplicates, journal
 from hasys.guard.alone import Alone
 from hasys.guard.arbiter import Arbiter
+from hasys.guard.duplicates import DuplicateCheck
 from hasys.guard.entries import Address, AnyAddress, RelayEntry
 from hasys.guard.fence import Fencing, here, named
 from hasys.guard.fences import Fences
@@ -93,6 +94,9 @@ class Guard:
         self.oaths.start()
         if self.tokens is not None:
             self.tokens.start()
+        if self.parts.prober is not None:
+            check = DuplicateCheck(self.ledger, self.parts.keeper, self.parts.prober, self.parts.peer_addresses)
+            self._check_duplicates(check)
         for stored in tuple(self.book.plans.values()):
             if not stored.permitted:
                 plan = stored.plan
@@ -278,6 +282,10 @@ class Guard:
         if gone > self.parts.agent_grace and self.book.held:
             self.apply(self.parts.keeper.give_up_all(f"the agent has not been heard for {gone:.1f} s"))
         self.parts.loop.at(self.now() + ASK_AGENT, self._ask_agent)
+
+    def _check_duplicates(self, check: DuplicateCheck) -> None:
+        check.check(self.now())
+        self.parts.loop.at(self.now() + duplicates.PERIOD, lambda: self._check_duplicates(check))
 
     def _look_alone(self) -> None:
         self._take_over()

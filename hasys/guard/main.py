@@ -35,6 +35,7 @@ from hasys.guard.network import Network
 from hasys.guard.nft import Nft, NftError, NftMissing
 from hasys.guard.parts import Notebook, Parts
 from hasys.guard.plan import Book, Damaged, PlanFile
+from hasys.guard.prober import KernelProber
 from hasys.guard.ruleset import table_name
 from hasys.guard.watchdog import WatchdogKeeper, load_driver
 from hasys.lease.held import KeeperState, Planned
@@ -146,6 +147,8 @@ class Process:
             ),
             push=self.line.push,
             tokens=worker.writer(config.tokens, self.loop) if config.policy else None,
+            prober=KernelProber(self.route) if config.policy else None,
+            peer_addresses=_peer_addresses(config),
             arbiter=arbiter.rounds(seat, self.loop, self.clock) if seat is not None else None,
             notes=Notebook(
                 worker.writer(config.guard_notes, self.loop),
@@ -221,6 +224,11 @@ class Process:
     def _collect(self) -> None:
         gc.collect()
         self.loop.at(self.clock() + COLLECT, self._collect)
+
+
+def _peer_addresses(config: NodeConfig) -> dict[str, str]:
+    peer = next((member.addresses for member in config.voters if member.name != config.name), ())
+    return dict(zip(config.me.addresses, peer, strict=False))
 
 
 def keeper_state(book: Book) -> KeeperState:

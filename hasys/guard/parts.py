@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from hasys.guard.arbiter import Rounds
+from hasys.guard.duplicates import Prober
 from hasys.guard.entries import Address
 from hasys.guard.fence import LinuxMachine
 from hasys.guard.filter import Filter
@@ -59,6 +60,10 @@ class Parts:
     """None: this machine cannot share an address."""
     tokens: Writer | None = None
     """Two nodes without a third voter: where tokens outlive the machine's power."""
+    prober: Prober | None = None
+    """Two nodes without a third voter: finds a clone of this machine."""
+    peer_addresses: Mapping[str, str] = field(default_factory=dict)
+    """Own address -> the peer's address in the same network."""
     notes: Notebook | None = None
     arbiter: Rounds | None = None
     """Policy arbiter."""

@@ -81,6 +81,7 @@ class Keeper:
         self.epochs = Epochs(node, restored.floors, restored.plans)
         self._held = found(restored, remaining or {}, self._tokens.kept, taken)
         self.seats = Seats()
+        self.contested: frozenset[str] = frozenset()  # may run on a clone of this node: only an operator starts them
 
     # ------------------------------------------------------------------ time
     def next_wakeup(self, now: float) -> float:
@@ -250,6 +251,8 @@ class Keeper:
         h, plan = self._held[group], self.epochs.plans.get(group)
         if plan is None or plan.epoch != h.epoch or group in self.epochs.fencing or h.permitted == plan.version:
             return []
+        if group in self.contested and h.permitted is None and h.oath is None:
+            return []
         if not (plan.version == h.version if h.oath is None else now >= h.oath.start):
             return []
         tokens = Right.TOKEN in self.rules and h.right is not Right.OATH
@@ -349,6 +352,8 @@ class Keeper:
         until = self.ballots.until(group) if self.by(Right.TOKEN, By.LOCK) else now + self.ttl
         if self.busy(group) or plan is None or plan.epoch < self._tokens.kept[group] or until - self.budget <= now:
             return []
+        if group in self.contested:
+            return []
         self._held[group] = Held(plan.epoch, plan.version, until)
         return self._permit(group, now)
 
@@ -374,6 +379,11 @@ class Keeper:
     def tokens(self) -> Mapping[str, int]:
         """What must be on the disk."""
         return dict(self._tokens.kept)
+
+    def waiting_tokens(self) -> list[str]:
+        """Return the groups whose token is here and that are neither running nor being given up."""
+        running = {group for group, h in self._held.items() if h.permitted is not None}
+        return sorted(self._tokens.kept.keys() - running - self.epochs.fencing.keys() - self._tokens.dropping.keys())
 
     def oaths(self) -> Mapping[str, Oath]:
         """Groups that are held at an epoch of this node's own."""

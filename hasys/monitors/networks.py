@@ -23,8 +23,8 @@ from anyio import to_thread
 from hasys.model.arp import Told
 from hasys.model.networks import Fault, Trouble
 from hasys.monitors import routes
-from hasys.monitors.ears import ArpEar, Ear, NeighbourEar
 from hasys.monitors.health import Health, Neighbour
+from hasys.neighbours import ArpEar, Ear, NeighbourEar
 from hasys.resources.addresses import Addresses
 
 log = logging.getLogger(__name__)

@@ -19,6 +19,7 @@ from typing import Any
 import yaml
 from google.protobuf.message import DecodeError
 
+from hasys import neighbours
 from hasys.api import client
 from hasys.api.client.auth import Caller
 from hasys.api.schema import manifest, rules
@@ -32,7 +33,7 @@ from hasys.lease import probing, wire
 from hasys.model import arp
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.timing import PROFILES
-from hasys.monitors import ears, ping
+from hasys.monitors import ping
 from hasys.processes import RoleLock
 from hasys.reconciler import lastknown
 from hasys.resources.records import Records
@@ -213,7 +214,7 @@ def guard_book(data: bytes) -> None:
 
 def claims(data: bytes) -> None:
     """What anybody on the link sends: ARP, neighbour advertisements, answers to pings."""
-    for told in (arp.read(data), ears.advertised(data)):
+    for told in (arp.read(data), neighbours.advertised(data)):
         if told is not None:
             ipaddress.ip_address(told.address)
     for version in (4, 6):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 
 from hasys.model import arp
-from hasys.monitors.ears import ArpEar
+from hasys.neighbours import ArpEar
 
 ME, OTHER = b"\x02\0\0\0\0\x01", b"\x02\0\0\0\0\x02"
 BUFFERED = 300

@@ -1,0 +1,97 @@
+"""Keeps a cloned machine from starting the groups of its original (two nodes without a witness).
+
+An ownership token on the disk lets a node start a group without its peer. A clone or an old disk image has the same
+token, and no protocol state tells it from the original. The network does: another machine answers for this node's own
+address, or for the group's. While a group with a token waits to start, the guard therefore probes those addresses.
+
+The check only ever withholds a start. It never applies to the target of a failover, which has no token yet.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import NamedTuple, Protocol
+
+from hasys.guard.entries import Address, AddressEntry, RelayEntry
+from hasys.guard.ledger import Ledger
+from hasys.lease.keeping import Keeper
+
+PERIOD = 0.25
+"""Seconds between two probes."""
+
+
+class Claim(NamedTuple):
+    """Another machine answers for an address."""
+
+    address: str
+    mac: str
+
+
+class Prober(Protocol):
+    """The network operations of the check."""
+
+    def interfaces_of(self, addresses: Collection[str]) -> Mapping[str, str]:
+        """Return the interface of each of these addresses that is configured on this machine."""
+
+    def exchange(self, targets: Collection[Address]) -> list[Claim]:
+        """Probe the addresses, and return other machines' answers to earlier probes. Never blocks or raises."""
+
+
+class DuplicateCheck:
+    """Maintains ``Keeper.contested``. ``peers`` maps each own address to the peer's address in the same network."""
+
+    def __init__(self, ledger: Ledger, keeper: Keeper, prober: Prober, peers: Mapping[str, str]) -> None:
+        self._ledger, self._keeper, self._prober, self._peers = ledger, keeper, prober, peers
+        self._last_seen: dict[Claim, float] = {}
+        self._probing = False
+
+    def check(self, now: float) -> None:
+        """Probe once, and withhold the groups that another machine may be running."""
+        waiting = {group: self._exclusive_addresses(group) for group in self._keeper.waiting_tokens()}
+        if waiting:
+            self._probe({address for addresses in waiting.values() for address in addresses}, now)
+        else:
+            self._last_seen.clear()
+        self._probing = bool(waiting)
+        # With a lease the leader knows what the peer runs, so only a second instance of this node is a reason to wait.
+        leased = self._keeper.lease(now)[0]
+        contested = {
+            group: claim
+            for group, addresses in waiting.items()
+            for claim in self._claims()
+            if claim.address in self._peers or (not leased and any(claim.address == a.address for a in addresses))
+        }
+        self._keeper.contested = frozenset(contested)
+        self._ledger.troubles["duplicate"] = _describe(contested)
+
+    def _exclusive_addresses(self, group: str) -> list[Address]:
+        stored = self._ledger.book.plans.get(group)
+        return [e.key for e in stored.plan.entries if isinstance(e, AddressEntry | RelayEntry)] if stored else []
+
+    def _probe(self, virtual: set[Address], now: float) -> None:
+        # An own address is probed only on its own link: other clusters may use the same private heartbeat addresses.
+        interfaces = self._prober.interfaces_of(self._peers.keys())
+        members = {Address(name, a) for own, name in interfaces.items() for a in (own, self._peers[own])}
+        targets = virtual | members
+        answers = self._prober.exchange(targets)
+        if self._probing:  # otherwise the answers were queued at some unknown time
+            probed = {target.address for target in targets}
+            self._last_seen |= {claim: now for claim in answers if claim.address in probed}
+        self._last_seen = {claim: at for claim, at in self._last_seen.items() if now - at < self._keeper.alone_after}
+
+    def _claims(self) -> Iterator[Claim]:
+        """Yield the recent claims, except those of a router with proxy ARP, which answers for both nodes."""
+        seen = self._last_seen
+        for claim in sorted(seen):
+            if not any(Claim(a, claim.mac) in seen and Claim(b, claim.mac) in seen for a, b in self._peers.items()):
+                yield claim
+
+
+def _describe(contested: Mapping[str, Claim]) -> str:
+    if not contested:
+        return ""
+    claim = contested[min(contested)]
+    return (
+        f"{min(contested)} is not started because the machine {claim.mac} answers for {claim.address}; if one of the"
+        " two machines is a clone, switch the clone off"
+    )
