@@ -61,7 +61,11 @@ _EVERY = 5000
 @click.option("--since", type=Moment(ahead=False), metavar="TIME", help="Not older: 06:00, 2h, '2026-12-24 06:00'.")
 @click.option("--until", type=Moment(ahead=False), metavar="TIME", help="Only those before this time.")
 @click.option(
-    "--type", "types", type=click.Choice(TYPES, case_sensitive=False), multiple=True, help="Only these; repeatable."
+    "--type",
+    "types",
+    type=click.Choice(TYPES, case_sensitive=False),
+    multiple=True,
+    help="Only these; Warning includes Critical. Repeatable.",
 )
 @click.option("--reason", "reasons", metavar="REASON", multiple=True, help="Only these, as NodeLost; repeatable.")
 @click.option("--node", "nodes", type=NODE, metavar="NODE", multiple=True, help="Only those of this node; repeatable.")
@@ -86,6 +90,8 @@ def events(
     With -o json -f: one object per line.
     """
     asked = {name: value for name, value in asked.items() if value}
+    if "Warning" in asked.get("types", ()):  # a search for problems must not hide the worst ones
+        asked["types"] = sorted({*asked["types"], "Critical"})
     asked |= {name: stamp(time) for name, time in (("since", since), ("until", until)) if time is not None}
     asked_for = api.EventFilter(**asked)
     if len(what) == 1 and "/" not in what[0]:

@@ -77,3 +77,14 @@ def test_a_time_that_is_none_is_refused_with_the_way_to_write_it(hasys: Run, pas
     result = hasys("events", "--since", "yesterday")
     assert result.exit_code == 2
     assert "write 06:00, 2h" in result.stderr
+
+
+@pytest.mark.parametrize(("wanted", "found"), [("warning", ["e2", "e3", "e4"]), ("critical", ["e4"])])
+def test_asking_for_warnings_shows_critical_events_too(
+    hasys: Run, past: FakeCluster, wanted: str, found: list[str]
+) -> None:
+    event = pb.Event(type="Critical", reason="X", message="fire", node="n1")
+    event.metadata.name, event.metadata.resource_version = "e4", 4
+    event.time.FromJsonString("2026-01-04T00:00:00Z")
+    past.put(event)
+    assert [row["name"] for row in json.loads(hasys("events", "-o", "json", "--type", wanted).stdout)] == found
