@@ -81,6 +81,8 @@ def missing(ref: Ref, known: Known) -> list[str]:
     status = part.status
     if status.observed_generation < part.metadata.generation:
         return [f"{ref}{_WAITS}"]
+    if status.degraded:
+        raise Refused(f"{ref} is degraded on {status.node}: {status.message}")
     if status.state == "Running":
         return []
     group = known.get(Ref("Group", "", ref.group))

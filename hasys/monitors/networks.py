@@ -19,6 +19,7 @@ from functools import lru_cache
 
 import anyio
 from anyio import to_thread
+from anyio.lowlevel import checkpoint
 
 from hasys.model.arp import Told
 from hasys.model.networks import Fault, Trouble
@@ -26,6 +27,8 @@ from hasys.monitors import routes
 from hasys.monitors.health import Health, Neighbour
 from hasys.neighbours import ArpEar, Ear, NeighbourEar
 from hasys.resources.addresses import Addresses
+from hasys.resources.links import alternative_name_fault
+from hasys.resources.virtual_ip import Probe
 
 log = logging.getLogger(__name__)
 
@@ -34,6 +37,8 @@ PERIOD, HURRY = 0.6, 0.2
 1.2 to 1.8 s later, after a hiccup of 1.2 s at the least."""
 EACH_CLAIM = 2
 """In each so many rounds it is asked who else has an address of ours."""
+PROBE_TIMEOUT = 0.1
+"""Seconds to wait for the answer to a single probe. The answer comes from the kernel of a machine on the same link."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,17 +95,26 @@ class NetworkMonitor:
 
     # ------------------------------------------------------------ for drivers
     @contextmanager
-    def defended(self, interface: str, address: str, challenged: Challenged) -> Iterator[None]:
-        """As long as the block lasts: hear of machines that claim this address of ours."""
+    def defended(self, interface: str, address: str, challenged: Challenged) -> Iterator[Probe]:
+        """Report machines that claim this address while the block lasts. The yielded function probes at once."""
         key = interface, address
         self._defended[key] = challenged
         self._matched = None
         try:
-            yield
+            yield lambda: self._probe(interface, address)
         finally:
             if self._defended.get(key) is challenged:
                 del self._defended[key]
                 self._matched = None
+
+    async def _probe(self, interface: str, address: str) -> None:
+        await checkpoint()  # addresses that start together share one look
+        if self._matched is None:
+            self._look(anyio.current_time())
+        one, link = self._interfaces.get(interface), self._links.link(interface)
+        if one is not None and link is not None and _asked(one, address, link.mac, in_nobodys_name=True):
+            await anyio.sleep(PROBE_TIMEOUT)
+            self._hear()
 
     # ------------------------------------------------------------ life
     def look(self) -> None:
@@ -261,6 +275,8 @@ class NetworkMonitor:
         link = self._links.link(name)
         if link is None:
             return f"interface {name} does not exist"
+        if fault := alternative_name_fault(name, link):
+            return fault
         if not link.up:
             return f"interface {name} is down: ip link set {name} up"
         return "" if link.carrier else f"interface {name} has no carrier: cable or switch port"

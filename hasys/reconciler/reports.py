@@ -94,6 +94,7 @@ class Reports:
         self, resource: Resource, condition: Condition, epoch: int, *, generation: int = 0, gone: bool = False
     ) -> None:
         """``resource`` as it is stored; its generation is the present one unless given."""
+        degraded = condition.degraded and condition.state is State.RUNNING
         status = pb.ResourceStatus(
             node=self._shared.node,
             epoch=epoch,
@@ -106,6 +107,7 @@ class Reports:
             exit_code=condition.exit_code or 0,
             gone=gone,
             servers=condition.servers,
+            degraded=degraded and self._shared.cache.level >= level.DEGRADED_RESOURCES,
             boot=boot_mark(self._shared.guard.boot) if self._shared.cache.level >= level.FARMS else 0,
         )
         self._shared.reporter.status(ref_of(resource), status, resource.status)

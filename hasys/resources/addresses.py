@@ -103,7 +103,9 @@ class Addresses:
         """Not one of anyio's threads: it is occupied all the time, and they are few."""
 
     def link(self, name: str) -> Link | None:
-        return self._links.get(name)
+        """Return the interface with this name or alternative name. Addresses can be added only by its real name."""
+        found = self._links.get(name)
+        return found or next((link for link in self._links.values() if name in link.alternative_names), None)
 
     def holders(self, address: str) -> tuple[Held, ...]:
         """Where an address is; normally nowhere or in one place."""

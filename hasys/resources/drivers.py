@@ -126,8 +126,10 @@ class Drivers:
         refusal, farm = functools.partial(self.conflict, resource), self.farm(around.place.group)
         if farm is not None and is_seat(around.place.group):
             return SeatIP(around, resource.spec, self.addresses, farm, refusal)
-        send, relay = self.announcer.send, farm is not None
-        return VirtualIP(around, resource.spec, self.addresses, send, self.defended, refusal, relay=relay)
+        send, relay, first = self.announcer.send, farm is not None, not resource.status.node
+        return VirtualIP(
+            around, resource.spec, self.addresses, send, self.defended, refusal, relay=relay, first_start=first
+        )
 
     def _home(self, around: Surroundings, runs_in: Iterable[str] = ()) -> Home:
         place, base = around.place, self.base.path

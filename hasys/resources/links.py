@@ -40,6 +40,7 @@ def interfaces() -> list[Link]:
 
 def _link(m: Any, names: dict[int, str]) -> Link:
     master, info = m.get_attr("IFLA_MASTER"), m.get_attr("IFLA_LINKINFO")
+    properties = m.get_attr("IFLA_PROP_LIST")
     port = master and info is not None and info.get_attr("IFLA_INFO_SLAVE_KIND") in MASTERS
     return Link(
         name=m.get_attr("IFLA_IFNAME"),
@@ -51,7 +52,15 @@ def _link(m: Any, names: dict[int, str]) -> Link:
         hardware=m["ifi_type"],
         broadcast=_packed(m.get_attr("IFLA_BROADCAST")),
         port_of=names.get(master, "") if port else "",
+        alternative_names=tuple(properties.get_attrs("IFLA_ALT_IFNAME")) if properties else (),
     )
+
+
+def alternative_name_fault(name: str, link: Link) -> str:
+    """Return why ``name`` cannot carry a virtual IP if it is only an alternative name of the link, and else ""."""
+    if name not in link.alternative_names:
+        return ""
+    return f"{name} is an alternative name of interface {link.name}; write interface: {link.name}"
 
 
 def _packed(address: str | None) -> bytes:

@@ -11,7 +11,7 @@ another interface) is repaired as soon as the kernel tells of it, and by the per
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 
 import anyio
@@ -20,6 +20,7 @@ from hasys.api.schema.addresses import interface_on
 from hasys.netlink import INFINIBAND, Link
 from hasys.resources import announce, settings
 from hasys.resources.addresses import Addresses, Held
+from hasys.resources.links import alternative_name_fault
 from hasys.resources.port import AddressTrace, Driver, RelayTrace, State, Surroundings, Temporary, Trace
 from hasys.v1 import objects_pb2
 
@@ -32,6 +33,8 @@ DEFEND = 0.25
 """Shortest time in seconds between two announcements against a foreign machine."""
 CLAIM_OVER = 60.0
 """Seconds of silence after which a foreign machine that speaks again is an event again."""
+CLAIM_CURRENT = 4.0
+"""Seconds after a foreign machine's last claim for which the resource is degraded. Three probes fall into this time."""
 CLAIM_EVENTS = 10.0
 """Shortest time in seconds between two events, however many machines are forged."""
 
@@ -39,7 +42,9 @@ RETRY = 0.2
 """Seconds until the next attempt when the kernel refuses."""
 
 
-Defended = Callable[[str, str, Callable[[str], None]], AbstractContextManager[None]]
+Probe = Callable[[], Awaitable[None]]
+"""Asks the network who has the address, and returns after any foreign machine has been reported."""
+Defended = Callable[[str, str, Callable[[str], None]], AbstractContextManager[Probe | None]]
 """Interface, address, and who hears the MAC address of each foreign machine that claims it while the block lasts."""
 UNHEARD: Defended = lambda interface, address, challenged: nullcontext()  # noqa: E731
 """Where nobody listens."""
@@ -55,6 +60,8 @@ class Attached:
     def trouble(self, now: float) -> tuple[str, float]:
         """What is wrong with it ("" nothing), and for how many seconds more that is forgiven."""
         link = self._addresses.link(self._name)
+        if link is not None and (fault := alternative_name_fault(self._name, link)):
+            return fault, 0.0
         if link is not None and link.up:
             self._lost = None
             return "", 0.0
@@ -80,9 +87,11 @@ class VirtualIP(Driver):
         conflict: Callable[[], str] = lambda: "",
         *,
         relay: bool = False,
+        first_start: bool = False,
     ) -> None:
         """``conflict``: why the address is not ours to have or to take away; "" when it is. ``relay``: this node
-        answers for a farm; a rule of the guard's passes frames on to all nodes, and what is on ``lo`` is the seat's."""
+        answers for a farm; a rule of the guard's passes frames on to all nodes, and what is on ``lo`` is the seat's.
+        ``first_start``: no node has run the resource yet, so the network is probed before it counts as running."""
         super().__init__(around)
         self._relay = relay
         parsed = ipaddress.ip_interface(spec.address)
@@ -100,6 +109,10 @@ class VirtualIP(Driver):
         self._claim_told = ("", float("-inf"))
         """The foreign machine of the last event, and when that was."""
         self._claim_heard = self._defended = float("-inf")
+        self._claimant = ""
+        """The foreign machine that claimed the address last."""
+        self._first_start = first_start
+        self._waiting: anyio.CancelScope | None = None
 
     def traces(self) -> tuple[Trace, ...]:
         if not self.wanted.interface or self._conflict():
@@ -132,11 +145,14 @@ class VirtualIP(Driver):
             return
         if self.condition.state is not State.RUNNING:
             self.become(State.STARTING)
-        with self._defended_while(self.wanted.interface, self.wanted.address, self._challenged):
+        with self._defended_while(self.wanted.interface, self.wanted.address, self._challenged) as probe:
+            if self._first_start and probe is not None:
+                await probe()
+            self._first_start = False
             while True:
                 revision = self._addresses.revision
                 wait = await self._settle(anyio.current_time())
-                with anyio.move_on_after(wait):
+                with anyio.move_on_after(wait) as self._waiting:
                     await self._addresses.changed(revision, self.wanted.address)
 
     def continues(self, earlier: Driver) -> bool:
@@ -161,7 +177,7 @@ class VirtualIP(Driver):
             self._schedule.begun = None  # to be announced anew when the link is back
             # Not a failure of the resource: whether another node is better off is the leader's to judge.
             forgiven = grace > 0 and self.condition.state is State.RUNNING
-            self.become(State.RUNNING if forgiven else State.STARTING, f"waiting: {trouble}")
+            self.become(State.RUNNING if forgiven else State.STARTING, f"waiting: {trouble}", degraded=False)
             return grace if forgiven else None
         try:
             await self._place()
@@ -173,8 +189,13 @@ class VirtualIP(Driver):
             self._schedule.begun = None  # nobody hears it now
         else:
             self._announce(now)
-        self.become(State.RUNNING, unreachable(link))
-        due = self._schedule.next()
+        due, claim_ends = self._schedule.next(), self._claim_heard + CLAIM_CURRENT
+        if now < claim_ends:
+            claim = f"the machine {self._claimant} also answers for {self.wanted.address}; remove the address there"
+            self.become(State.RUNNING, claim, degraded=True)
+            due = min(due or claim_ends, claim_ends)
+        else:
+            self.become(State.RUNNING, unreachable(link), degraded=False)
         return None if due is None else max(0.0, due - anyio.current_time())
 
     async def _place(self) -> None:
@@ -207,11 +228,14 @@ class VirtualIP(Driver):
     def _challenged(self, mac: str) -> None:
         """A foreign machine claims the address: neighbours hear at once where it really is, and an operator too."""
         now, begun = anyio.current_time(), self._schedule.begun
-        if self.condition.state is not State.RUNNING or begun is None or now < begun + CLAIM_GRACE:
+        established = self.condition.state is State.RUNNING and begun is not None and now >= begun + CLAIM_GRACE
+        if not (established or self._first_start):
             return
         told, told_at = self._claim_told
         again = now > self._claim_heard + CLAIM_OVER
-        self._claim_heard = now
+        self._claim_heard, self._claimant = now, mac
+        if self._waiting is not None and not self.condition.degraded:
+            self._waiting.cancel()
         if now >= self._defended + DEFEND:
             self._defended = now
             self.announce()

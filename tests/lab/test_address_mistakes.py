@@ -1,0 +1,39 @@
+"""What a user sees after applying a virtual IP that is taken, or one on an interface's alternative name."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+
+from hasys.lab.cluster import address_manifest, group_manifest, group_of
+from tests.lab.watched import Cluster, Lab
+
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
+
+TAKEN = "10.77.0.100/24"
+
+
+def test_status_and_apply_name_the_mistake() -> None:
+    with Lab() as lab:
+        cluster = Cluster(lab, profile="wan")
+        cluster.start()
+        printer = lab.machine("printer", 99)
+        printer.run("ip", "addr", "add", TAKEN, "dev", "eth0")
+        for name in cluster.nodes:
+            cluster.machine(name).run("ip", "link", "property", "add", "dev", "eth1", "altname", "uplink")
+        cluster.wait_ready(60)
+
+        manifest = group_manifest() + address_manifest(TAKEN)
+        command = cluster.machine("n1").command(*cluster.command("apply", "--wait", "-f", "-"))
+        done = subprocess.run(command, input=manifest, capture_output=True, text=True, check=False, timeout=90)
+        assert done.returncode == 1
+        assert printer.mac() in done.stderr
+        status = cluster.wait(lambda s: group_of(s, "web")["phase"] == "Degraded", 30, "the conflict in status")
+        assert printer.mac() in group_of(status, "web")["reason"]
+        printer.run("ip", "addr", "del", TAKEN, "dev", "eth0")
+        cluster.wait_running("web", timeout=30)
+
+        cluster.apply(manifest.replace("eth0", "uplink"))
+        advice = "uplink is an alternative name of interface eth1"
+        cluster.wait(lambda s: advice in group_of(s, "web")["reason"], 30, "the interface's real name in status")
