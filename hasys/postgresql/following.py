@@ -329,7 +329,7 @@ class Following:
             there = await source.ask(here.cluster, peer, here.node, here.password)
             if await self._left(peer, there):
                 await here.server.stop(STOP)
-        elif now > self._streamed_at + PATIENCE and peer is not None:
+        elif not receiver and now > self._streamed_at + PATIENCE and peer is not None:  # a new one gets another look
             self._streamed_at = now
             await self._ask_why(peer, max(seen["settled"], self._line), seen["replayed"], reached)
 
