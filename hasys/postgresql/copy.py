@@ -148,7 +148,8 @@ class Copy:
         here = self._here
         await here.cluster.threads.run(localfiles.restore, here.cluster.data)
         await here.cluster.threads.run(unlogged.reveal, here.cluster)
-        if primary:
+        is_restore = await here.cluster.threads.run((here.cluster.data / "recovery.signal").exists)
+        if primary and not is_restore:  # opening a restored backup would end its recovery before the target
             await here.cluster.threads.run(disk.may_open, here.cluster)
             await here.server.alone(f"drop role {ROLE};")  # nobody needs a superuser whom nobody knows
         await here.cluster.threads.run(here.settings.leave)  # last: from then on it may be started
