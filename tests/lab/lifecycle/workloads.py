@@ -69,7 +69,7 @@ class Workload(ABC):
     def manifest(self, first_copy: str = "n1") -> str:
         nodes = [{"name": name, "priority": 100 - 40 * place} for place, name in enumerate(self.nodes)]
         if self.topology.name == "three-sites":
-            nodes[1]["takeover"] = "Auto"
+            nodes = [{**node, "takeover": "Auto"} for node in nodes]
         objects = [
             {"apiVersion": "hasys/v1", "kind": "Group", "metadata": {"name": self.name}, "spec": {"nodes": nodes}}
         ]
