@@ -111,4 +111,5 @@ def test_two_nodes_alert_without_counting_downtime_while_the_active_keeps_servin
         until(lambda: stage.manager.report(GROUP).unobserved > 0, 30, "the report to show the manager's absence")
         stage.recover("MajorityRestored")
         stage.compare_downtime(lost, down)
-        assert len(stage.manager.receiver.since(lost, "MajorityLost")) == 1
+        # A manager that is killed right after sending repeats the message, with the same ID.
+        assert {one.body["id"] for one in stage.manager.receiver.since(lost, "MajorityLost")} == {alert.body["id"]}

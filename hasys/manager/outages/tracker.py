@@ -83,6 +83,8 @@ class TrackedGroup:
     has_served: bool = False
     interrupted: bool = False
     """The holder has reported in this episode that it does not run the group, so no proof can undo the downtime."""
+    restarting: bool = False
+    """The new leader has shown another phase than the stored one, so its next Running is current."""
     periods: list[Period] = field(default_factory=list)
 
     @property
@@ -205,6 +207,7 @@ class OutageTracker:
                 if view.name not in self.groups:
                     self.groups[view.name] = TrackedGroup(view.epoch, stopped=view.stopped)
         for name, group in self.groups.items():
+            group.restarting = False
             if name in held:
                 self._on_held(name, group, held[name])
             elif self._has_policy and "" in answers:  # this member may run the group without being able to report it
@@ -293,9 +296,14 @@ class OutageTracker:
             self._close(name, group)
         elif not is_serving(view) or (view.epoch == group.epoch and not leased):
             self._settling.pop(name, None)
+            group.restarting = group.restarting or view.phase not in _SERVING
             if not is_serving(view):
                 self._enter(group, State.DOWN, self._stamp(self._now), view.reason or NO_MAJORITY)
-        elif view.epoch != group.epoch or self._now - self._settling.setdefault(name, self._now) >= SETTLE:
+        elif (
+            view.epoch != group.epoch
+            or group.restarting
+            or self._now - self._settling.setdefault(name, self._now) >= SETTLE
+        ):
             # Under a two-node policy, a node can reboot and restart a group alone. Only a running manager notices that.
             provisional = not group.interrupted and not (self._has_policy and self._resumed)
             for period in group.periods:
@@ -324,7 +332,7 @@ class OutageTracker:
 
     def _close(self, name: str, group: TrackedGroup) -> None:
         self._changes.update(((name, period.begin), period) for period in group.periods)
-        group.periods, group.interrupted, group.forced = [], False, False
+        group.periods, group.interrupted, group.restarting, group.forced = [], False, False, False
         self._settling.pop(name, None)
 
     def _stamp(self, now: float) -> int:

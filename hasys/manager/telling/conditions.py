@@ -155,6 +155,8 @@ def _cluster_condition(cluster: Cluster, current: str) -> Condition | None:
     outages = cluster.outages
     down = [name for name, group in outages.groups.items() if group.state is State.DOWN and not group.stopped]
     if not outages.is_lost:
+        serving = {view.name for view in cluster.picture.views() if is_serving(view)}
+        down = [name for name in down if name not in serving]
         still_down = f"groups still down: {_names(down)}" if down else ""
         if current == observed.MAJORITY_LOST:
             return Condition(observed.MAJORITY_RESTORED, f"cluster {cluster.name} has a majority again", still_down)

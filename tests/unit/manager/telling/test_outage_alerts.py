@@ -51,6 +51,15 @@ async def test_each_loss_of_the_majority_and_each_recovery_is_sent_within_second
         assert world.subjects() == [RESTORED]
 
 
+async def test_a_group_that_restarts_under_its_old_epoch_recovers_in_the_same_message(world: World) -> None:
+    await _lose_majority(world)
+    world.clusters[0].status = with_majority(term=2, phase="Starting")
+    await world.pass_time(3)
+    world.clusters[0].status = with_majority(term=2)
+    await world.pass_time(10)
+    assert world.subjects() == [LOST, RESTORED]
+
+
 async def test_an_election_raises_no_alert(world: World) -> None:
     world.clusters[0].status = without_majority("n2")
     await world.pass_time(5)
