@@ -105,13 +105,19 @@ def _missing(draft: Draft, op: Operation) -> str:
             return f"group {op.group} does not exist"
         if group.deleting:
             return f"group {op.group} is being deleted"
-        if group.assignment.stopped and op.type in _NOT_WHILE_STOPPED:
+        if group.assignment.stopped and op.type in _NOT_WHILE_STOPPED and not _is_last_resort(draft, op):
             return f"{op.group} is stopped, {group.assignment.cause}: hasys start {op.group}"
     if (op.node or not needs_group) and op.node not in draft.nodes:
         return f"node {op.node or '(none named)'} does not exist"
     if op.type in _OF_NODES and not draft.nodes[op.node].runs_groups:
         return f"{op.node} is a witness: {_OF_A_WITNESS.get(op.type, 'it runs no groups')}"
     return ""
+
+
+def _is_last_resort(draft: Draft, op: Operation) -> bool:
+    """Return whether this accepts a loss for a group that 'hasys start' cannot start on any node."""
+    forced = op.type is OperationType.FAILOVER and op.accept_loss
+    return forced and choice.best(draft.groups[op.group], draft.view) is None
 
 
 # ---------------------------------------------------------------- moving a group
