@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from hasys.model.copyset import CopySet, Notes
-from hasys.model.records import GroupRecord
-from hasys.model.view import Copied, Group
+from hasys.model.records import Assignment, GroupRecord
+from hasys.model.view import Copied, Group, Operation, OperationType
 from hasys.placement import directories
 from tests.unit.placement.test_directories import BOOT, SET, WHOLE, decided, group, view
 
@@ -35,6 +35,16 @@ def test_if_every_replica_is_modified_only_a_user_can_choose_one() -> None:
     chosen = group(SET.forcing("n2"), told)
     assert not directories.why_not("n2", chosen, view(chosen))
     assert after(chosen).permitted == "n2"
+
+
+def test_a_stopped_group_can_be_forced_only_if_no_node_could_start_it() -> None:
+    stopped = GroupRecord(Assignment("", 2, stopped=True), directories=SET)
+    force = Operation("f", OperationType.FAILOVER, "shop", "n1", accept_loss=True)
+    refused = decided(group(told={"n1": MODIFIED, "n2": Copied(WHOLE["n2"])}, record=stopped), force)
+    assert "hasys start shop" in refused.operations["f"].message
+    forced = decided(group(told={"n1": MODIFIED, "n2": MODIFIED}, record=stopped), force).groups["shop"]
+    assert forced.assignment.node == "n1"
+    assert forced.directories.is_chosen("n1")
 
 
 def test_a_report_from_before_the_resync_does_not_count_once_the_set_has_accepted_the_replica() -> None:
