@@ -21,9 +21,7 @@ from hasys.postgresql.source import Source
 
 _SEGMENT = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})")
 _RECORD = re.compile(r"rmgr: (Transaction|LogicalMessage) .*? tx: +(\d+), .*? desc: (.*)")
-_END_OF_WAL = re.compile(
-    r"error in WAL record at ([0-9A-F]+/[0-9A-F]+)|could not (find|open) file|could not find a valid record after"
-)
+_END_OF_WAL = re.compile(r"error in WAL record at ([0-9A-F]+/[0-9A-F]+)|could not find a valid record after")
 """pg_waldump reports the end of the WAL as an error. After any other error, the number of commits is unknown."""
 
 
@@ -172,8 +170,9 @@ def _count_span(cluster: Cluster, control: Control, span: Span, size: int) -> in
     if not present or present[0].start > span.start:
         # PostgreSQL removes only WAL that precedes a checkpoint. Without one, no WAL was ever written here.
         return 0 if not present and max(control.checkpoint + 1, control.reached) <= span.start else None
-    argv = [cluster.program("pg_waldump"), "-p", str(cluster.data / "pg_wal"), "-t", str(span.timeline)]
-    argv += ["-s", disk.said(span.start), *(["-e", disk.said(span.end)] if span.end is not None else [])]
+    argv = [cluster.program("pg_waldump"), "-p", str(cluster.data / "pg_wal"), "-s", disk.said(span.start)]
+    argv += ["-e", disk.said(span.end)] if span.end is not None else []
+    argv += [present[0].name, present[-1].name]  # otherwise it may read the segment size from a preallocated file
     with tempfile.TemporaryFile("w+", errors="replace") as errors:
         try:
             dump = subprocess.Popen(
@@ -185,13 +184,16 @@ def _count_span(cluster: Cluster, control: Control, span: Span, size: int) -> in
             assert dump.stdout is not None
             count = commits_in(dump.stdout)
         errors.seek(0)
-        if dump.returncode == 0:
-            return count
         end = _END_OF_WAL.search(errors.read())
-    if end is None or span.end is not None:
+    if span.end is not None:
+        return count if dump.returncode == 0 else None
+    if dump.returncode == 0:
+        last_read = present[-1].end
+    elif end is not None:
+        last_read = disk.position(end[1]) if end[1] else span.start - 1
+    else:
         return None
     # pg_waldump reports a damaged record like the end of the WAL. It must have got at least to the last checkpoint.
-    last_read = disk.position(end[1]) if end[1] else present[-1].end if end[2] else span.start - 1
     return count if last_read >= control.checkpoint else None
 
 

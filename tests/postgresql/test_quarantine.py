@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
+from hasys.postgresql import disk, divergence
 from hasys.postgresql.port import State
 from tests.postgresql.quarantined import AS_POSTGRES, clear, only_entry, query, replaced_program
 from tests.postgresql.stage import PORT, PROGRAMS, Node, Stage, stage
@@ -194,3 +195,17 @@ async def test_a_power_loss_during_a_clone_keeps_the_settings_that_lie_in_the_da
         await rejoin(second)
         assert await second.one("select current_setting('work_mem')") == "7MB"
         assert second.quarantine.entries() == [], "a cluster that initdb has just created holds nothing"
+
+
+async def test_commits_are_counted_although_pg_wal_has_preallocated_segments() -> None:
+    """Without a file name, pg_waldump takes the segment size from any file, and fails on one that is all zeros."""
+    async with stage(1) as one:
+        cluster, size = one.nodes[0].cluster, 1 << 20
+        control = disk.control(cluster)
+        assert control is not None
+        for number in range(0x100, 0x140):
+            (cluster.data / f"pg_wal/00000001{0:08X}{number:08X}").write_bytes(bytes(8192))
+        start = control.checkpoint - control.checkpoint % size
+        assert divergence.count_commits(cluster, control, [divergence.Span(1, control.checkpoint)], size) == 0
+        assert divergence.count_commits(cluster, control, [divergence.Span(1, control.checkpoint + 4096)], size) == 0
+        assert divergence.count_commits(cluster, control, [divergence.Span(1, start, control.checkpoint)], size)
