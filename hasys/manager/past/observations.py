@@ -40,15 +40,20 @@ def _with_start(episode: list[Period], events: Sequence[pb.Event]) -> list[Perio
     first, last = episode[0], episode[-1]
     if not last.epoch:
         return episode
-    starts = (_at(one) for one in events if one.reason in WELL and one.epoch == last.epoch)
-    started = next((at for at in starts if first.begin <= at <= last.end + REACH), None)
-    if started is None:
+    reports = [_at(one) for one in events if one.reason in WELL and one.epoch == last.epoch]
+    reported = next((at for at in reports if first.begin <= at <= last.end + REACH), None)
+    if reported is None:
         return [period for period in episode if not period.provisional]
+    # A group that finishes starting without a majority is reported as running only when the majority is back. The
+    # events of its resources arrive just as late, but they carry the true times.
+    previous = max((at for at in reports if at < reported), default=0)
+    resources = (_at(one) for one in events if one.reason == "ResourceStarted" and one.epoch == last.epoch)
+    started = max((at for at in resources if previous < at <= reported), default=reported)
     dated = [replace(one, end=started if one is last else min(one.end, started)) for one in episode]
-    if started < last.end - REACH:
+    if reported < last.end - REACH:
         # The cluster started the group while the manager could not see it, so it may have worked all along.
         dated = [replace(one, state=State.UNKNOWN, cause=NOT_OBSERVED) if one.provisional else one for one in dated]
-    return [period for period in dated if period.begin < period.end]
+    return [period for period in (*dated, Period(started, reported, State.UP)) if period.begin < period.end]
 
 
 def _with_takeovers(episode: list[Period], events: Sequence[pb.Event]) -> list[Period]:

@@ -141,6 +141,21 @@ def test_a_group_that_a_two_node_policy_keeps_running_is_up() -> None:
     assert observer.totals() == (0, 0)
 
 
+def test_a_group_that_finishes_starting_after_its_peer_has_left_is_up_from_then_on() -> None:
+    observer = Observer("safe")
+    observer.run(1, with_majority(epoch=2, phase="Starting", policy="safe"))
+    observer.run(300, without_majority("n1", held=True, policy="safe"))
+    observer.run(1, with_majority(term=2, epoch=2, phase="Starting", policy="safe"))
+    observer.run(10, with_majority(term=2, epoch=2, policy="safe"))
+    app = objects.Key(kind="Application", group="web", name="app")
+    events = [
+        event(3, "MoveStarted", 100, group="web", epoch=2),
+        event(4, "ResourceStarted", 103, about=app, epoch=2),
+        event(5, "GroupRunning", 402, group="web", epoch=2),
+    ]
+    assert observer.totals(events) == (3, 0)
+
+
 def test_a_two_node_active_that_reboots_alone_is_down_until_it_serves_again() -> None:
     observer = Observer("safe")
     observer.run(50)
