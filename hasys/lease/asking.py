@@ -26,6 +26,8 @@ class Asking:
         self.sent: OrderedDict[int, tuple[float, int]] = OrderedDict()
         """Nonce -> (time before sending, sequence number)."""
         self.next = -_NEVER
+        self.everywhere_at = _NEVER
+        """The first keep-alive after this time goes to every store."""
         self._interval, self._nonce = interval, nonce
         self._seq = 0
         self._burst = (-_NEVER, 0)
@@ -39,6 +41,8 @@ class Asking:
     def ask(self, now: float) -> tuple[int, int, tuple[str, ...]]:
         """Sequence number, nonce and stores of the next one. To the store that granted last; to all of them while an
         answer is missing. The next is due after half a period; an answer makes that a whole one."""
+        if now >= self.everywhere_at:
+            self.everywhere, self.everywhere_at = True, _NEVER
         self.asked_all = self._missing or self.everywhere or self.leader not in self.stores
         self._seq += 1
         nonce = self._nonce()

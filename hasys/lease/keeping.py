@@ -194,6 +194,9 @@ class Keeper:
             if h.oath is not None and h.oath.free and self.by(h.right, By.ITSELF):
                 self._held[group] = replace(h, oath=replace(h.oath, free=False))
                 effects.append(OathTaken(group, h.epoch))
+                # A follower that heard of the override would wait for this node for ever as the next leader. It may
+                # learn of the end once the last self-renewal has expired.
+                self.asking.everywhere_at = h.until
             if named.get(group, -1) > h.epoch and (h.oath is not None or (group, h.epoch) in grant.kept):
                 running = _CARRIED_ON if h.permitted is not None else None
                 self._held[group] = Held(named[group], h.version, h.until, running)

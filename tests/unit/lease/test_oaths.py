@@ -142,6 +142,18 @@ def test_the_first_answer_of_a_leader_ends_the_renewal() -> None:
     assert [e for e in k.expire(11.2 + TIMING.ttl - TIMING.fence_budget) if isinstance(e, Revoke)]
 
 
+def test_followers_learn_that_an_override_has_ended_once_its_last_renewal_has_expired() -> None:
+    k = sworn()
+    k.received(answer(beat(k, 11.2), kept=(("web", 5),), probe=True), 11.2)
+    expires, broadcasts = k.holdings()["web"].until, []
+    for version, now in enumerate((11.5, 11.8, 12.1, 12.4, 12.7, 13.0), start=2):
+        message, stores = k.keepalive(now)
+        k.received(answer(message, kept=(("web", 5),), version=version), now)
+        if len(stores) > 1:
+            broadcasts.append((now >= expires, message.sworn))
+    assert broadcasts == [(True, (("web", 5, False),))]
+
+
 def test_a_kept_oath_lives_by_the_leaders_grants() -> None:
     k = sworn()
     k.received(answer(beat(k, 11.2), kept=(("web", 5),), probe=True), 11.2)
