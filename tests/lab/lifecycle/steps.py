@@ -25,6 +25,9 @@ from tests.lab.lifecycle.topologies import DR_NODE, DR_SITE
 from tests.lab.lifecycle.workloads import Directory, PostgreSQL, Workload
 from tests.lab.lifecycle.world import AnnouncedLoss, World
 
+BOOT_TIME = 2.0
+"""Seconds between a power-off and the first program of the next boot. A lab machine would need none, and hasys tells
+the changes of other programs from its own last ones by their time."""
 _OFFLINE_NUMBERS = 9 * 10**9
 _ANNOUNCED = re.compile(r"(\w+) starts [^;\n]*; (?:lost is everything after (\S+ \S+) UTC|.*unknown amount)")
 _HEALTHY_REPLICAS = {"Primary", "Writing", "InStep", "Following"}
@@ -202,6 +205,7 @@ def offline_edit(world: World, chance: Random) -> None:
     if not (standby := _standby(world, workload)):
         return
     _shut_down(world, standby)
+    time.sleep(BOOT_TIME)
     number = _offline_number(workload)
     (workload.on_disk(standby) / f"journal.{chance.choice((0, 1, 2))}").write_text(f"{number}\n")
     workload.offline_writes.add(number)
