@@ -16,6 +16,7 @@ LABELS = {
     "api/schema/convert.py": "the stamp of objects and events",
     "reconciler/reporter.py": "the stamp of an agent's events",
     "reconciler/copyworker.py": "since when a copy does not get on, for people",
+    "directories/watermark.py": "compared with the ctimes of files, which the kernel takes from the same clock",
     "directories/writing.py": "since when a copy is in step, for people",
     "guard/oaths.py": "when the operator swore, for the history",
     "guard/main.py": "the stamp of its log",

@@ -22,7 +22,7 @@ from hasys.manager.telling.contacts import Vault
 pytestmark = pytest.mark.anyio
 WORDS = "horse battery"
 OWN = "hasys.manager.v1"
-EVERYBODY = {"Door": ("Look", "Login", "Enter", "SignOn", "Signed", "Logout")}
+EVERYBODY = {"Door": ("Look", "Login", "Enter", "SignOn", "Signed", "Logout"), "Notifiers": ("Sync",)}
 PEOPLE = {
     "Own": ("ChangePassword", "Set", "ListSessions", "EndSession"),
     "Clusters": ("List",),
@@ -117,6 +117,11 @@ async def test_each_call_is_for_those_who_may_make_it(manager: Manager, app: Any
         status, answer = await kim.ask(path)
         assert status not in (401, 500), (path, answer)
         assert answer.get("message") != "that is for administrators of the manager", path
+
+
+async def test_a_stranger_gets_no_settings_of_a_notifier(app: Any) -> None:
+    status, answer = await Browser(app).ask(f"{OWN}.Notifiers/Sync", cluster="demo")
+    assert (status, answer["code"]) == (403, "denied")
 
 
 async def test_no_call_to_a_cluster_is_passed_on_for_a_stranger_or_another_page(manager: Manager, app: Any) -> None:
