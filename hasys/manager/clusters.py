@@ -200,6 +200,8 @@ class Clusters:
         self._clock = clock
         self._known: dict[str, Cluster] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._refused: dict[Path, float] = {}
+        """Directories with invalid settings, and when those were last changed."""
         self._meeting = asyncio.Lock()
         """While a folder comes: it is met once."""
         self._listeners: set[asyncio.Event] = set()
@@ -218,22 +220,27 @@ class Clusters:
             raise NotFound(f"this manager does not watch a cluster {key[:64]!r}")
         return self._known[key]
 
+    async def load(self) -> None:
+        """Begin to follow the clusters that are already joined."""
+        await self._follow_new(at_start=True)
+
     async def run(self) -> None:
         """Follow each cluster whose folder there is, also one that somebody joins from the command line."""
-        refused: dict[Path, float] = {}
-        begun = False
+        await self.load()
         while True:
-            async with self._meeting:
-                for folder, changed in (await asyncio.to_thread(self._joined)).items():
-                    if folder.name in self._known or refused.get(folder) == changed:
-                        continue
-                    try:
-                        await self._meet(folder) if begun else self.follow(folder)
-                    except HasysError as error:
-                        refused[folder] = changed
-                        log.error("%s", error)
-            begun = True
             await asyncio.sleep(LOOK)
+            await self._follow_new(at_start=False)
+
+    async def _follow_new(self, *, at_start: bool) -> None:
+        async with self._meeting:
+            for folder, changed in (await asyncio.to_thread(self._joined)).items():
+                if folder.name in self._known or self._refused.get(folder) == changed:
+                    continue
+                try:
+                    self.follow(folder) if at_start else await self._meet(folder)
+                except HasysError as error:
+                    self._refused[folder] = changed
+                    log.error("%s", error)
 
     def _joined(self) -> dict[Path, float]:
         """Folders with settings, and when these were changed."""

@@ -139,6 +139,7 @@ class Manager:
         await self._book.load()
         await self._outages.load()
         await self._acknowledged.load()
+        await self.clusters.load()  # before the teller, which forgets the alerts of every cluster that it does not find
         parts = {
             "clusters": self.clusters.run, "events": self._recorder.run, "notifications": self._teller.run,
             "acknowledgements": self._acknowledged.run, "figures": self._figures.run, "outages": self._outages.run,
