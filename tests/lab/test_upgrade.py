@@ -77,6 +77,7 @@ class Upgrade:
 
     def switchover(self, group: str, to: str) -> None:
         """A planned move, which a client hardly feels."""
+        assert self.cluster.group(group)["active"] != to, f"{group} moved by itself\n{self.cluster.standing()}"
         asked = time.monotonic()
         self.cluster.hasys("switchover", group, "--to", to)
         self.settle()
@@ -107,10 +108,9 @@ class Upgrade:
         self.settle()
 
     def settle(self) -> None:
-        """Every member is ready, every group runs and could go elsewhere."""
-        self.cluster.wait_ready(STEP)
+        """Wait until every group could fail over and every voter has rejoined: the next step may kill a store."""
         for group in self.probes:
-            self.cluster.wait_redundant(group, STEP)
+            self.cluster.wait_settled(group, timeout=STEP)
 
     # ------------------------------------------------------------ what must hold
 
