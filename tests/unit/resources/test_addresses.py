@@ -13,9 +13,26 @@ import pytest
 
 from hasys.netlink import Link, Request
 from hasys.resources.addresses import BURST, Addresses, Held
+from hasys.resources.hints import Hints
 from hasys.resources.port import Permanent
 
 pytestmark = pytest.mark.anyio
+
+
+@pytest.fixture(autouse=True)
+def sockets_closed(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Close the sockets that a test leaves open. The garbage collector's warning would fail some later test."""
+    opened: list[Hints] = []
+
+    def tracked() -> Hints:
+        opened.append(Hints())
+        return opened[-1]
+
+    monkeypatch.setattr("hasys.resources.addresses.Hints", tracked)
+    yield
+    for hints in opened:
+        if not hints._closed:
+            hints.close()
 
 
 class Waiters:
