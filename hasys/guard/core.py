@@ -77,6 +77,7 @@ class Guard:
         self.muted: set[str] = set()
         """Groups that began to release: silent until their next plan."""
         self._timer: Timer | None = None
+        self._duplicates: DuplicateCheck | None = None
         self._last_datagram, self._note = b"", ""
         parts.watchdog.held = lambda: bool(self.book.held)
         parts.watchdog.fencing = lambda: bool(self.fences.jobs)
@@ -95,8 +96,10 @@ class Guard:
         if self.tokens is not None:
             self.tokens.start()
         if self.parts.prober is not None:
-            check = DuplicateCheck(self.ledger, self.parts.keeper, self.parts.prober, self.parts.peer_addresses)
-            self._check_duplicates(check)
+            self._duplicates = DuplicateCheck(
+                self.ledger, self.parts.keeper, self.parts.prober, self.parts.peer_addresses
+            )
+            self._check_duplicates(self._duplicates)
         for stored in tuple(self.book.plans.values()):
             if not stored.permitted:
                 plan = stored.plan
@@ -157,7 +160,9 @@ class Guard:
         self._last_datagram = data
         if foreign:
             self.alone.heard(self.now())
-        if isinstance(message, Grant):
+        if isinstance(message, Grant) and self._duplicates is not None and not self._duplicates.admit_grant(self.now()):
+            self.counts["own address not proved unique"] += 1
+        elif isinstance(message, Grant):
             self.apply(parts.keeper.received(message, self.now()))
             parts.note_lease(parts.keeper.over_at(""))
         elif isinstance(message, Hint):

@@ -4,6 +4,10 @@ An ownership token on the disk lets a node start a group without its peer. A clo
 token, and no protocol state tells it from the original. The network does: another machine answers for this node's own
 address, or for the group's. While a group with a token waits to start, the guard therefore probes those addresses.
 
+A clone must not speak for its original either: the leader would accept its report that the group is stopped, and start
+the group on the peer. So a guard that boots with a token ignores all grants until its own address has proved unique.
+Its keep-alives then confirm no grant and count for nothing, but still let the leader report two machines of one name.
+
 The check only ever withholds a start. It never applies to the target of a failover, which has no token yet.
 """
 
@@ -44,15 +48,30 @@ class DuplicateCheck:
         self._ledger, self._keeper, self._prober, self._peers = ledger, keeper, prober, peers
         self._last_seen: dict[Claim, float] = {}
         self._probing = False
+        self._own_address_probed = False
+        self._leader_heard = False
+        self._may_be_clone = True
+        """Once false, it stays false: a guard that serves must always hear its leader."""
+
+    def admit_grant(self, now: float) -> bool:
+        """Note that a grant has arrived, and return whether the guard may accept it."""
+        self._leader_heard = True
+        if self._may_be_clone:
+            self._keeper.ignored_leader(now)
+        return not self._may_be_clone
 
     def check(self, now: float) -> None:
         """Probe once, and withhold the groups that another machine may be running."""
         waiting = {group: self._exclusive_addresses(group) for group in self._keeper.waiting_tokens()}
+        answers_are_due = self._own_address_probed
         if waiting:
             self._probe({address for addresses in waiting.values() for address in addresses}, now)
         else:
             self._last_seen.clear()
         self._probing = bool(waiting)
+        unique = answers_are_due and not any(claim.address in self._peers for claim in self._claims())
+        if unique or not waiting or self._keeper.holdings():
+            self._may_be_clone = False
         # With a lease the leader knows what the peer runs, so only a second instance of this node is a reason to wait.
         leased = self._keeper.lease(now)[0]
         contested = {
@@ -73,6 +92,8 @@ class DuplicateCheck:
         interfaces = self._prober.interfaces_of(self._peers.keys())
         members = {Address(name, a) for own, name in interfaces.items() for a in (own, self._peers[own])}
         targets = virtual | members
+        # If a leader answers although no interface lists the own address (127.0.0.2), there is nothing to wait for.
+        self._own_address_probed = bool(members) or self._leader_heard
         answers = self._prober.exchange(targets)
         if self._probing:  # otherwise the answers were queued at some unknown time
             probed = {target.address for target in targets}

@@ -106,6 +106,10 @@ class Keeper:
                 effects.append(self._give_up(group, f"lease ended{slept}"))
         return effects + self._lease.look(now)
 
+    def ignored_leader(self, now: float) -> None:
+        """Restart the wait of :meth:`alone`, because a leader answered although its grant was not accepted."""
+        self._awake = now
+
     def alone(self, now: float) -> bool:
         """No leader was heard for so long, awake, that what this node had last may start again."""
         since = max(now if self._awake is None else self._awake, self.answered_at)

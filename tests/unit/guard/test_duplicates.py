@@ -73,6 +73,25 @@ def test_a_clone_that_receives_the_grants_of_its_original_starts_nothing() -> No
     assert not node.serves
 
 
+@proves("S1a")
+def test_a_clone_never_confirms_a_grant_so_that_no_leader_believes_its_reports() -> None:
+    node = Booted(OWN)
+    node.advance(WAIT, web=(PLAN.epoch, PLAN.version))
+    node.silence(2 * TIMING.ttl)
+    node.advance(WAIT)
+    assert {(k.confirmed, k.released, k.bound) for k in node.network.sent} == {(None, (), (("web", PLAN.epoch),))}
+
+
+def test_a_clone_whose_original_is_gone_obeys_the_leader_instead_of_its_token() -> None:
+    node = Booted(OWN)
+    node.advance(WAIT)
+    node.prober.answered = ()
+    for _ in range(round(2 * WAIT / 0.02)):
+        node.advance(0.02)
+        assert not node.serves
+    assert node.network.sent[-1].confirmed is not None
+
+
 @pytest.mark.parametrize("answered", [(), (PEER,), (OWN, PEER, IP.address)], ids=["silence", "peer", "proxy ARP"])
 def test_a_node_without_a_duplicate_starts_as_usual_and_then_stops_probing(answered: tuple[str, ...]) -> None:
     node = Booted(*answered)
@@ -101,4 +120,11 @@ def test_an_operator_can_start_the_group_all_the_same() -> None:
     epoch = node.guard.swear("web", PLAN.epoch + 1, "the other machine is a printer")
     node.guard.plan(replace(PLAN, epoch=epoch))
     node.silence(WAIT)
+    assert node.serves
+
+
+def test_a_node_whose_own_address_cannot_be_probed_accepts_grants(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(FakeProber, "interfaces_of", lambda self, addresses: {})
+    node = Booted()
+    node.advance(1.0, web=(PLAN.epoch, PLAN.version))
     assert node.serves
