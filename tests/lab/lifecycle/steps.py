@@ -225,14 +225,11 @@ def offline_promotion(world: World, chance: Random) -> None:
     (machine.root / "run/halt").touch()
     machine.kill("node", signal.SIGTERM)
     until(lambda: not machine.processes("hasys"), 90, f"hasys on {standby} to stop")
-    try:
-        workload.control(machine, "start")
-        workload.control(machine, "promote")
-        workload.sql(machine, f"set synchronous_commit = local; insert into journal values ({number})")
-        workload.offline_writes.add(number)
-        workload.control(machine, "stop")
-    except LabError as error:
-        world.log(f"    prevented: {error}")
+    workload.control(machine, "start")
+    workload.control(machine, "promote")
+    workload.sql(machine, f"set synchronous_commit = local; insert into journal values ({number})")
+    workload.offline_writes.add(number)
+    workload.control(machine, "stop")
     _power_off(world, [standby])
     restore(world, chance)
 

@@ -204,8 +204,11 @@ class PostgreSQL(Workload):
             self.as_postgres(machine, *control, "-m", "immediate", "stop")
 
     def control(self, machine: Machine, action: str) -> None:
-        """Start, promote or stop the server of a node with Debian's own tool."""
-        machine.run("pg_ctlcluster", "--skip-systemctl-redirect", database.version(), "main", action, timeout=120)
+        """Start, promote or stop the server of a node with pg_ctl, because hasys has disabled Debian's wrapper."""
+        version = database.version()
+        data, settings = f"/var/lib/postgresql/{version}/main", f"/etc/postgresql/{version}/main/postgresql.conf"
+        options = ("-s", "-D", data, "-l", "/var/log/postgresql/by-hand.log", "-o", f"-c config_file={settings}")
+        self.as_postgres(machine, str(database.PROGRAMS / version / "bin" / "pg_ctl"), *options, action)
 
     def sql(self, machine: Machine, statement: str, *options: str) -> str:
         return self.as_postgres(machine, "psql", "-qXtA", "-v", "ON_ERROR_STOP=1", *options, "-c", statement)
