@@ -225,7 +225,8 @@ def offline_promotion(world: World, chance: Random) -> None:
     (machine.root / "run/halt").touch()
     machine.kill("node", signal.SIGTERM)
     until(lambda: not machine.processes("hasys"), 90, f"hasys on {standby} to stop")
-    workload.control(machine, "start")
+    if not machine.processes("postgres"):  # A standby normally outlives hasys.
+        workload.control(machine, "start")
     workload.control(machine, "promote")
     workload.sql(machine, f"set synchronous_commit = local; insert into journal values ({number})")
     workload.offline_writes.add(number)
