@@ -14,7 +14,9 @@ def check_can_lead(cluster: Cluster, *, is_managed: bool) -> None:
     ``is_managed`` means that hasys has started this data before, and so has written ``standby.signal`` itself.
     """
     is_restore = (cluster.data / "recovery.signal").exists()
-    is_standby = not is_managed and (cluster.data / "standby.signal").exists()
+    is_standby = (
+        not is_managed and (cluster.data / "standby.signal").exists() and not _was_shut_down_as_primary(cluster)
+    )
     if not (is_restore or is_standby) or _runs_as_primary(cluster):
         return
     if is_restore:
@@ -26,6 +28,12 @@ def check_can_lead(cluster: Cluster, *, is_managed: bool) -> None:
         f"{cluster.data} is a standby or is still in recovery (standby.signal exists); use the server that runs "
         "the primary, or promote this one yourself if the primary is gone"
     )
+
+
+def _was_shut_down_as_primary(cluster: Cluster) -> bool:
+    """hasys keeps ``standby.signal`` in a primary too, so a cold backup of a primary has one."""
+    control = disk.control(cluster)
+    return control is not None and control.in_order and not (cluster.data / "backup_label").exists()
 
 
 def _runs_as_primary(cluster: Cluster) -> bool:
