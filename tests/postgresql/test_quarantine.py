@@ -52,6 +52,7 @@ async def test_a_site_that_yields_keeps_a_database_that_starts_with_its_own_wal_
         await survivor.ask("create table r (n int primary key)")
         await loser.follow()
         await two.paired(survivor, loser)
+        await two.until(lambda: disk.remark(loser.cluster).note is disk.Note.NONE)  # It knows that its clone is whole.
         await loser.power_off()
         await survivor.ask("insert into r values (0)", within=60)  # it drops its synchronous standby
         await survivor.leave()

@@ -77,9 +77,11 @@ async def test_a_removed_setting_that_needs_a_restart_is_no_syntax_error() -> No
         assert await typos.pass_typos(first.copy._here.server, first.copy._here.settings) == ""
 
 
-async def test_a_rejected_user_stays_rejected_and_other_clients_are_admitted() -> None:
+async def test_a_rejected_user_stays_rejected_and_other_clients_are_admitted(monkeypatch: pytest.MonkeyPatch) -> None:
     async with stage(1) as one:
         (node,) = one.nodes
+        # With clients, hasys would listen on all addresses, which collides with the servers of parallel tests.
+        monkeypatch.setattr("hasys.postgresql.settings._ANYWHERE", {node.host})
         here = node.copy._here
         here.settings = dataclasses.replace(here.settings, clients=lambda: ["127.0.0.0/8"])
         node.cluster.hba.write_text("host all blocked all reject\n")
