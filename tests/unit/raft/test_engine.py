@@ -106,6 +106,10 @@ class Cluster:
         for running in self.running.values():
             running.engine.set_timing(waiting.PATIENT)
 
+    async def wait_until_all_vote(self) -> None:
+        """A member that was slow to start joins as a non-voter, and the cluster then does not survive a fault."""
+        await self.until(lambda: all(one.engine.status().role != "NonVoting" for one in self.running.values()))
+
     async def until(self, condition: Callable[[], bool]) -> None:
         """Look again and again: of connections and answers an engine gives no notice."""
         await waiting.until(condition, lambda: [running.engine.status() for running in self.running.values()])
@@ -120,6 +124,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     for name in NAMES:
         cluster.start(name)
     await cluster.settle()
+    await cluster.wait_until_all_vote()
     yield cluster
     await cluster.stop()
 

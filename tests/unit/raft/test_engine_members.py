@@ -85,6 +85,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Growing]:
     for name in NAMES:
         cluster.start(name)
     await cluster.settle()
+    await cluster.wait_until_all_vote()
     yield cluster
     await cluster.stop()
 
