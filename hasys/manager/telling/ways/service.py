@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,6 +13,7 @@ from hasys.manager.telling.wording import Message
 from hasys.manager.trust import system_authorities
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
+from hasys.syscalls import memfd_create
 
 logger = logging.getLogger("apprise")
 logger.setLevel(logging.INFO)
@@ -51,7 +51,7 @@ def _authorities(contact: pb.Contact) -> Iterator[str | bool]:
     if not contact.authority:
         yield system_authorities()
         return
-    with open(os.memfd_create("authority"), "w", encoding="utf-8") as file:  # a full disk must not block an alert
+    with open(memfd_create("authority"), "w", encoding="utf-8") as file:  # a full disk must not block an alert
         file.write(contact.authority)
         file.flush()
         yield f"/proc/self/fd/{file.fileno()}"
