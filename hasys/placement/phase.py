@@ -30,7 +30,9 @@ def is_outdated(group: Group, view: View) -> bool:
     """Was its node started again since it said how the group is? Then nothing of that is so any more."""
     node = view.nodes.get(group.assignment.node)
     now = boot_mark(node.seen.boot_id) if node is not None else 0
-    return bool(now) and any(group.current(r) and r.boot not in (0, now) for r in group.resources)
+    # A new leader that has not heard the node yet must not undo an earlier leader's finding that it was restarted.
+    can_tell = bool(now) or group.phase is Phase.STARTING
+    return can_tell and any(group.current(r) and r.boot not in (0, now) for r in group.resources)
 
 
 def _serves(group: Group) -> bool:
