@@ -24,22 +24,28 @@ TOLERANCE = 2.0
 """Seconds by which the reported length of an outage may differ from its real length."""
 CLIENT_ERROR = client.TIMEOUT + 2 * client.INTERVAL
 """Seconds by which the client can overestimate an outage, because it first waits for its timeout."""
-_RECOVERIES = ("GroupRecovered", "GroupRunning", "GroupDeleted", "MajorityRestored", "ClusterHeard")
+_CLUSTER_ALERTS, _OBSERVED = ("MajorityLost", "ClusterSilent"), ("GroupDown", "GroupUnknown")
+_ENDED_BY = {
+    "MajorityRestored": _CLUSTER_ALERTS,
+    "ClusterHeard": _CLUSTER_ALERTS,
+    "GroupRecovered": _OBSERVED,
+    "GroupRunning": (*_OBSERVED, "GroupBlocked", "GroupFailed"),
+}
+"""The alerts about an outage, by the reason that ends them."""
 
 
 def open_alerts(messages: Iterable[Alert]) -> set[str]:
-    """Return the groups, and :data:`CLUSTER`, whose last news to the on-call contact was critical."""
-    subjects = set()
+    """Return the groups, and :data:`CLUSTER`, about whose outage the on-call contact has an open critical alert."""
+    alerts: set[tuple[str, str]] = set()
     for event in (e for message in messages for incident in message.body["incidents"] for e in incident["events"]):
         regarding = event.get("regarding", {})
         if regarding.get("kind") not in ("Cluster", "Group"):
             continue
         subject = regarding["name"] if regarding["kind"] == "Group" else CLUSTER
-        if event["reason"] in _RECOVERIES:
-            subjects.discard(subject)
-        elif event["type"] == "Critical":
-            subjects.add(subject)
-    return subjects
+        alerts -= {(subject, reason) for reason in _ENDED_BY.get(event["reason"], ())}
+        if event["type"] == "Critical" and any(event["reason"] in reasons for reasons in _ENDED_BY.values()):
+            alerts.add((subject, event["reason"]))
+    return {subject for subject, _ in alerts}
 
 
 def expect_cluster_alert(world: World) -> None:
