@@ -198,6 +198,8 @@ async def test_an_old_leader_with_megabytes_that_nobody_has_rejoins(cluster: Gro
         task.cancel()
         with contextlib.suppress(asyncio.CancelledError, HasysError):
             await task
+    # The old leader's return can cause an election. A new leader must have applied everything before it is compared.
+    await cluster.until(lambda: cluster.leader() is not None and cluster.led().status().applied >= last)
     assert [line for line in cluster.running[old].machine.lines if not line.startswith(b"tail")] == [
         line for line in cluster.led_lines() if not line.startswith(b"tail")
     ]
