@@ -1,14 +1,36 @@
-"""``python -m hasys``: the same as the ``hasys`` command, with this interpreter."""
+"""``python -m hasys``: the same as the ``hasys`` command, with this interpreter.
 
+The lease of a guard that was killed keeps running while the next one loads its code. The guard therefore loads at
+real-time priority, without garbage collection, and without the command line's parser.
+"""
+
+import gc
 import os
 import sys
 from contextlib import suppress
 
-if sys.argv[1:3] == ["guard", "run"] and "HASYS_FIRST" not in os.environ:  # its lease runs on while it loads its code
-    with suppress(OSError):
-        os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(1))
+IS_GUARD = sys.argv[1:3] == ["guard", "run"]
 
-from hasys.cli.main import main
+if IS_GUARD:
+    gc.disable()
+    if "HASYS_FIRST" not in os.environ:
+        with suppress(OSError):
+            os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(1))
+
+
+def main() -> None:
+    """Run the command in ``sys.argv``."""
+    if IS_GUARD and len(sys.argv) == 5 and sys.argv[3] == "--config":
+        from pathlib import Path
+
+        from hasys.cli.serving import serve_guard
+
+        serve_guard(Path(sys.argv[4]))
+    else:
+        from hasys.cli.main import main as run_command
+
+        run_command()
+
 
 if __name__ == "__main__":
     main()

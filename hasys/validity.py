@@ -3,9 +3,9 @@ certificates (RFC 5280, section 4.1)."""
 
 from __future__ import annotations
 
+import binascii
 import datetime
 import math
-import ssl
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,7 +29,7 @@ class Validity:
 def validity(certificate: Path) -> Validity:
     """Raises ``ConfigRefused`` naming the file."""
     try:
-        der = ssl.PEM_cert_to_DER_cert(certificate.read_text("ascii"))
+        der = _der(certificate.read_text("ascii"))
         _, body, _ = _element(der, 0)
         tag, at, end = _element(der, body)  # what is signed
         tag, _, end = _element(der, at)
@@ -68,6 +68,12 @@ def wrong_clock(certificate: Path) -> str:
         f"the clock of this machine is wrong: it says {now} UTC, before its certificate begins ({begins}): set it; "
         "or, if it is right, 'hasys init' ran by a wrong one"
     )
+
+
+def _der(pem: str) -> bytes:
+    """Decode the first certificate of a PEM file. The ssl module could, but it would delay the start of the guard."""
+    body = pem.split("-----BEGIN CERTIFICATE-----")[1]
+    return binascii.a2b_base64(body[: body.index("-----END CERTIFICATE-----")])
 
 
 def _element(der: bytes, at: int) -> tuple[int, int, int]:

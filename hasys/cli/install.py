@@ -17,7 +17,8 @@ from hasys.cli.context import context_option, context_path
 from hasys.cli.firewall import firewall
 from hasys.cli.language import tell
 from hasys.cli.machine import obstacles
-from hasys.cli.run import command_of, roles_of
+from hasys.cli.run import roles_of
+from hasys.cli.serving import command_of
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.model.errors import Refused

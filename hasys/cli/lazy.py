@@ -7,7 +7,7 @@ import os
 import sys
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NoReturn
 
 import click
 
@@ -113,7 +113,7 @@ class LazyGroup(click.Group):
         try:
             result = super().main(args, prog_name, complete_var, standalone_mode=False, **extra)
         except HasysError as error:
-            _end(exits.status_of(error), str(error))
+            exit_with(error)
         except click.UsageError as error:
             said = _readable(f"Error: {told(error.format_message(), err=True)}").removeprefix("Error: ")
             click.UsageError(said, error.ctx).show()
@@ -128,7 +128,7 @@ class LazyGroup(click.Group):
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
             sys.exit(exits.REFUSED)
         except OSError as error:
-            _end(exits.REFUSED, _os_error(error))
+            exit_with(error)
         except Exception as error:
             if os.environ.get("HASYS_DEBUG"):
                 raise
@@ -136,7 +136,14 @@ class LazyGroup(click.Group):
         sys.exit(result if isinstance(result, int) else exits.DONE)
 
 
-def _end(status: int, message: str = "") -> None:
+def exit_with(error: HasysError | OSError) -> NoReturn:
+    """Print the error, and end the process with the exit status that belongs to it."""
+    if isinstance(error, HasysError):
+        _end(exits.status_of(error), str(error))
+    _end(exits.REFUSED, _os_error(error))
+
+
+def _end(status: int, message: str = "") -> NoReturn:
     if message:
         click.echo(_readable(f"hasys: {told(message, err=True)}"), err=True)
     sys.exit(status)

@@ -24,7 +24,8 @@ from hasys.cli import context, systemd, unitfiles
 from hasys.cli.home import present
 from hasys.cli.install import UNIT_DIR, node_unit, remove_service, units
 from hasys.cli.output import output_option, print_json
-from hasys.cli.run import command_of, roles_of
+from hasys.cli.run import roles_of
+from hasys.cli.serving import command_of
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.files import alone
@@ -50,7 +51,7 @@ _TWICE = 2
 _ANSWER = 3.0
 _STARTS = "import hasys.api.server.main, hasys.guard.main, hasys.reconciler.main"
 """What a start needs: tried before anything is stopped, and then in the memory of the machine."""
-_LOADS = "import sys; sys.argv[1:] = ['guard', 'run']; import hasys.__main__, hasys.guard.main"
+_LOADS = "import sys; sys.argv[1:] = ['guard', 'run']; import hasys.__main__, hasys.cli.serving, hasys.guard.main"
 """What a guard does before it is there."""
 
 

@@ -4,29 +4,23 @@ from __future__ import annotations
 
 import contextlib
 import signal
-import sys
 import threading
-import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
-from hasys.cli import exits
 from hasys.cli.codepage import typed
 from hasys.cli.context import context_option
+from hasys.cli.serving import command_of, serve, serve_guard
 from hasys.config import NodeConfig
 from hasys.config.reading import load
-from hasys.model.errors import ConfigRefused, HasysError
+from hasys.model.errors import ConfigRefused
 
 _CONFIG = click.option(
     "--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE",
     help="node.yaml, as 'hasys init' wrote it (or its folder).",
 )  # fmt: skip
-
-
-_SPEAKS = ("store", "agent")
-"""Roles that act as the node. The guard starts before the network, and alone it only fences what is left."""
 
 
 @click.group()
@@ -165,7 +159,7 @@ def store_run(path: Path) -> None:
     """Run the store process."""
     from hasys.api.server.main import run
 
-    _serve("store", load(path), run)
+    serve("store", load(path), run)
 
 
 @agent.command("run")
@@ -174,16 +168,14 @@ def agent_run(path: Path) -> None:
     """Run the agent process."""
     from hasys.reconciler.main import run
 
-    _serve("agent", load(path), run)
+    serve("agent", load(path), run)
 
 
 @guard.command("run")
 @_CONFIG
 def guard_run(path: Path) -> None:
     """Run the guard process."""
-    from hasys.guard.main import run
-
-    _serve("guard", load(path), run)
+    serve_guard(path)
 
 
 @guard.command("stand-in", hidden=True)
@@ -204,7 +196,7 @@ def telemetry_run(path: Path) -> None:
     with needs("telemetry"):
         from hasys.telemetry.main import run
 
-    _serve("telemetry", load(path), run)
+    serve("telemetry", load(path), run)
 
 
 @health.command("run")
@@ -213,7 +205,7 @@ def health_run(path: Path) -> None:
     """Run the health process."""
     from hasys.health.main import run
 
-    _serve("health", load(path), run)
+    serve("health", load(path), run)
 
 
 def roles_of(config: NodeConfig) -> tuple[str, ...]:
@@ -222,35 +214,6 @@ def roles_of(config: NodeConfig) -> tuple[str, ...]:
     telemetry = ("telemetry",) if config.telemetry is not None else ()
     health = ("health",) if config.health is not None else ()
     return (*store, "guard", "agent", *telemetry, *health) if config.me.runs_groups else (*store, *telemetry)
-
-
-def command_of(config: NodeConfig, *words: str) -> list[str]:
-    """The command line of one of our own commands for this node, independent of PATH and of the working directory."""
-    return [sys.executable, "-P", "-m", "hasys", *words, "--config", str(config.path)]
-
-
-def _serve(role: str, config: NodeConfig, run: Callable[[NodeConfig], object]) -> None:
-    """Run one process of a node until it is told to stop. Its own faults go to its log in full."""
-    from hasys.processes import RoleLock
-
-    RoleLock(config.run_dir, role).take()
-    if role in _SPEAKS:
-        from hasys.cli.home import wait_until_home
-
-        wait_until_home(config)
-    if role == ("store" if config.me.keeps_log else "agent"):
-        from hasys.cli import certkeeping
-
-        certkeeping.watch(config, command_of(config, "cert", "keep"))
-    try:
-        run(config)
-    except HasysError:
-        raise
-    except KeyboardInterrupt:
-        return
-    except Exception:
-        traceback.print_exc()
-        sys.exit(exits.REFUSED)
 
 
 def _supervise(config: NodeConfig) -> int:

@@ -31,3 +31,32 @@ def test_a_guard_is_urgent_before_it_loads_anything_but_for_the_first_since_a_bo
         env={**os.environ, **told},
     )
     assert [line for line in done.stdout.splitlines() if line in ("True", "False")] == said
+
+
+LOADED = """
+import atexit, runpy, sys
+import hasys.guard.main
+hasys.guard.main.run = lambda config: print(config.name)
+atexit.register(lambda: print(*sorted({"click", "ssl", "grpc", "asyncio"} & set(sys.modules))))
+sys.argv = ["hasys", "guard", "run", "--config", sys.argv[1]]
+runpy.run_module("hasys", run_name="__main__")
+"""
+
+
+def hasys(*words):
+    return subprocess.run([sys.executable, "-m", "hasys", *words], capture_output=True, text=True, check=False)
+
+
+def test_guard_starts_without_libraries_that_it_does_not_need(tmp_path) -> None:
+    members = ("--node", "n1=127.0.0.1", "--node", "n2=127.0.0.2", "--witness", "w=127.0.0.3")
+    assert hasys("init", "--cluster", "shop", *members, "--out", str(tmp_path / "shop")).returncode == 0
+    config = tmp_path / "shop" / "n1" / "node.yaml"
+    config.write_text(f"{config.read_text()}\nrunDir: {tmp_path}/run\n")
+    done = subprocess.run([sys.executable, "-c", LOADED, config], capture_output=True, text=True, check=True)
+    assert done.stdout.split() == ["n1"]
+
+
+def test_guard_reports_a_missing_configuration_like_any_other_command(tmp_path) -> None:
+    guard, agent = (hasys(role, "run", "--config", str(tmp_path / "node.yaml")) for role in ("guard", "agent"))
+    assert (guard.returncode, guard.stderr) == (agent.returncode, agent.stderr)
+    assert guard.returncode == 1
