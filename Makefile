@@ -175,10 +175,10 @@ KERNELS := tests/lab tests/matrix tests/postgresql tests/directories
 LAB := $(BIN)/pytest -q --durations=25 -n 3 --dist loadfile --no-loadscope-reorder
 
 lab: $(STAMP)  ## real kernels in namespaces (root)
-	@$(LAB) -m "(smoke or not (deep or long)) and not saturating" $(KERNELS)
+	@$(LAB) -m "(smoke or not (deep or long)) and not exclusive" $(KERNELS)
 
-overload: $(STAMP)  ## the tests that saturate this machine; run nothing beside them (root)
-	@$(BIN)/pytest -q -m saturating tests/matrix
+overload: $(STAMP)  ## the tests that saturate this machine or need it idle; run nothing beside them (root)
+	@$(BIN)/pytest -q -m exclusive $(KERNELS)
 
 deep: $(STAMP)  ## more of what 'make lab' shows: restarts, upgrades, systemd, operators without a majority (root, long)
 	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient

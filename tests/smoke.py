@@ -7,8 +7,11 @@ from __future__ import annotations
 
 import pytest
 
-SATURATING = ("tests/matrix/test_conditions.py::test_row_23_a_saturated_active_keeps_its_role",)
-"""These overload the whole machine, so ``make test`` runs them last, with nothing beside them."""
+OVERLOAD = "tests/matrix/test_conditions.py::test_row_23_a_saturated_active_keeps_its_role"
+EXCLUSIVE = (OVERLOAD, "tests/lab/test_failover_processes.py::test_a_killed_guard_moves_nothing")
+"""``make test`` runs these last, with nothing beside them. The first overloads the whole machine. The second holds only
+on a machine that is not overloaded: a new guard needs up to half of the lease to load, and twice that on a processor
+whose other hardware thread is busy."""
 
 SMOKE = {
     "etcd as the store": ("tests/lab/test_etcd.py::test_power_loss_of_the_active_moves_the_group[that follows]",),
@@ -54,7 +57,7 @@ SMOKE = {
         "tests/matrix/test_processes.py::test_row_28_a_group_that_refuses_to_stop_is_fenced_and_the_other_groups_of_its_node_are_not_touched",
         "tests/matrix/test_processes.py::test_row_31_an_orderly_shutdown_is_told_and_costs_what_a_switchover_costs",
     ),
-    "overload": SATURATING,
+    "overload": (OVERLOAD,),
 }
 NODE_IDS = frozenset(id for ids in SMOKE.values() for id in ids)
 
@@ -62,5 +65,5 @@ NODE_IDS = frozenset(id for ids in SMOKE.values() for id in ids)
 def pytest_itemcollected(item: pytest.Item) -> None:
     if item.nodeid in NODE_IDS:
         item.add_marker("smoke")
-    if item.nodeid in SATURATING:
-        item.add_marker("saturating")
+    if item.nodeid in EXCLUSIVE:
+        item.add_marker("exclusive")

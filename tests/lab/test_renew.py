@@ -36,7 +36,7 @@ def own_processes(cluster: Cluster) -> dict[tuple[str, str], set[int]]:
     return {(name, role): {*cluster.machine(name).processes(role)} for name, role in roles}
 
 
-@pytest.mark.deep
+@pytest.mark.long
 @proves("S1b")
 def test_members_renewed_at_the_same_moment_take_turns_and_nothing_moves(act: Act) -> None:
     cluster = act.stage.cluster

@@ -70,7 +70,7 @@ def stage() -> Iterator[Stage]:
 
 @pytest.mark.deep
 @proves("L2")
-@pytest.mark.parametrize("role", ["store", "guard", "agent"])
+@pytest.mark.parametrize("role", ["store", pytest.param("guard", marks=pytest.mark.long), "agent"])
 def test_a_process_that_dies_is_started_again_by_systemd_and_its_groups_stay(act: Act, role: str) -> None:
     before, struck = restarts(act, role), time.monotonic()
     act.stage.machine(act.active).kill(role)

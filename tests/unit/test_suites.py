@@ -28,7 +28,7 @@ SELECTIONS = {"etcd", "many-groups", "matrix", "modules-drbd", "observers", "pos
 def possible_marks(directory: Path) -> set[str]:
     """Return every mark that a test in the directory may have, according to its source and to tests/smoke.py."""
     marks = {mark for file in directory.glob("*.py") for mark in re.findall(r"mark\.(\w+)", file.read_text("utf-8"))}
-    for mark, ids in (("smoke", smoke.NODE_IDS), ("saturating", smoke.SATURATING)):
+    for mark, ids in (("smoke", smoke.NODE_IDS), ("exclusive", smoke.EXCLUSIVE)):
         if any((ROOT / id.partition("::")[0]).parent == directory for id in ids):
             marks.add(mark)
     return marks
