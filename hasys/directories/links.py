@@ -80,7 +80,7 @@ def _encrypted(sock: socket.socket, files: Settings, *nodes: str, server: bool) 
     secured = Secured(sock, files, server)
     name = secured.shake_hands(TIMEOUT)
     if name not in nodes:
-        raise Unreached(f"{name} is there, and not {' or '.join(nodes)}")
+        raise Unreached(f"{name} may not write to this replica" if server else f"{name} is there, and not {nodes[0]}")
     return secured
 
 

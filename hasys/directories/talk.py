@@ -60,6 +60,8 @@ class Peer:
     port: int
     far: bool = False
     """At another site: nothing waits for its copy, which goes from one whole state to the next."""
+    may_write: bool = True
+    """Whether this node's replica accepts that node as its writer."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -386,7 +386,7 @@ class Worker:
 def _accepted(sock: socket.socket, settings: Settings) -> Secured | str:
     """In a thread."""
     try:
-        return accept(sock, settings, tuple(settings.peers))
+        return accept(sock, settings, [node for node, peer in settings.peers.items() if peer.may_write])
     except Unreached as e:
         return str(e)
 

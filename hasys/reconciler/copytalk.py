@@ -75,6 +75,7 @@ def settings(here: Here, cache: Cache, name: str, directories: Sequence[pb.Repli
     group = cache.groups.get(name)
     names = [one.name for one in group.spec.nodes if one.name != here.node] if group is not None else []
     nodes = {node: cache.nodes[node].spec for node in names if node in cache.nodes}
+    far = far_nodes(here.node, cache, name)
     compared = [compare_every(one.spec) for one in directories]
     limits = [parse_rate(one.spec.join_limit) for one in directories if one.spec.join_limit]
     return Settings(
@@ -92,7 +93,9 @@ def settings(here: Here, cache: Cache, name: str, directories: Sequence[pb.Repli
             for one in directories
         ),
         peers={
-            node: talk.Peer(tuple(spec.addresses), spec.lease_port, node in far_nodes(here.node, cache, name))
+            node: talk.Peer(
+                tuple(spec.addresses), spec.lease_port, node in far, may_write(node, here.node, cache, name)
+            )
             for node, spec in nodes.items()
         },
         ca=str(here.ca),
@@ -103,6 +106,19 @@ def settings(here: Here, cache: Cache, name: str, directories: Sequence[pb.Repli
         join_limit=min(limits, default=0),
         compare_every=min(filter(None, compared), default=0.0),
     )
+
+
+def may_write(node: str, here: str, cache: Cache, name: str) -> bool:
+    """Return whether the replica on ``here`` accepts ``node`` as the writer of a group.
+
+    After a mistaken ``hasys site recover``, each site has a writer of its own. Until an administrator has decided which
+    site yields, neither writer may replace the replicas of the other. A node at another site is therefore accepted only
+    if this node's own cluster has given it the group.
+    """
+    if here not in cache.nodes or cache.nodes[node].spec.site == cache.nodes[here].spec.site:
+        return True
+    status = cache.groups[name].status
+    return node in (status.assignment.node, status.directories.writer)
 
 
 def far_nodes(here: str, cache: Cache, name: str) -> frozenset[str]:

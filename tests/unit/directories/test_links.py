@@ -161,7 +161,7 @@ def test_who_misses_a_frame_gets_no_other_one(
 
 def test_who_is_not_meant_is_refused(door: Door, authority: Authority, tmp_path: Path) -> None:
     mine, theirs = linked(door, settings(issue(authority, tmp_path / "n3", "n3")))
-    assert "n3 is there, and not n1" in str(theirs)
+    assert "n3 may not write to this replica" in str(theirs)
     if not isinstance(mine, str):
         mine.close()  # type: ignore[attr-defined]
     stranger = settings(issue(make_ca(), tmp_path / "s", "n1"))

@@ -65,3 +65,17 @@ def test_a25_the_copy_at_another_site_gets_a_last_round_when_the_group_goes_ther
     for node, to in {"n2": "", "dr1": "dr1"}.items():
         cache.groups["shop"].status.assignment.node = node
         assert copytalk.goes_to("n1", cache, "shop") == to
+
+
+@pytest.mark.parametrize(
+    ("assigned", "writer", "accepted"),
+    [("n1", "n1", {"n1"}), ("dr1", "n1", {"n1", "dr1"}), ("", "dr1", {"n1", "dr1"})],
+    ids=["the other site is a rival", "the group moves there", "the group has stopped there"],
+)
+def test_a_replica_accepts_a_writer_at_another_site_only_if_its_own_cluster_names_it(assigned, writer, accepted):
+    cache = two_sites()
+    cache.resources = lambda _group: {}
+    status = cache.groups["shop"].status
+    status.assignment.node, status.directories.writer = assigned, writer
+    peers = copytalk.settings(replace(HERE, node="n2"), cache, "shop", []).peers
+    assert {node for node, peer in peers.items() if peer.may_write} == accepted
