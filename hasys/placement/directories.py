@@ -17,7 +17,7 @@ from hasys.placement.conditions import condition_of, contact_since, first_look, 
 from hasys.placement.draft import Draft
 
 GRACE = 10.0
-"""Seconds for the nodes of a new group to say what lies in its directories."""
+"""Seconds for a node to report its replica: of a new group, or after the whole cluster has started."""
 SAYS = 3.0
 """Seconds after which a node that heard of a leader has said how its copy is."""
 
@@ -103,7 +103,7 @@ def is_mixed(node: str, group: Group) -> bool:
 def asked(draft: Draft, name: str) -> str:
     """A new group waits a moment for the word of its nodes, and nobody is alarmed; empty: it does not."""
     group = draft.groups[name]
-    if not group.has_directories or group.record.directories.members or group.assignment.epoch:
+    if not group.has_directories or group.record.directories.members or group.assignment.node or group.assignment.last:
         return ""
     if group.phase is Phase.BLOCKED:
         return ""  # its time is over, and that was told
@@ -199,8 +199,11 @@ def _permit(draft: Draft, group: Group) -> None:
     if not usable:
         return
     for node in silent:
-        since = max(contact_since(node, view), view.leader_since) if not in_contact(node, view) else view.leader_since
-        if not draft.look_at(since + view.timing.failover_bound):
+        if in_contact(node, view):  # It has just booted. Going on without it would report a loss that is none.
+            deadline = view.leader_since + max(GRACE, view.timing.failover_bound)
+        else:
+            deadline = max(contact_since(node, view), view.leader_since) + view.timing.failover_bound
+        if not draft.look_at(deadline):
             return
     last, doubtful = group.assignment.last, {node for node in usable if _is_doubtful(node, group)}
     chosen = min(usable, key=lambda node: (node in doubtful, node != last, -_priority(group, node), node))

@@ -127,3 +127,20 @@ def test_what_a_former_node_says_of_its_copy_counts_no_more() -> None:
     directory = pb.ReplicatedDirectory(status=pb.ResourceStatus(copies=told))
     objects = {Ref("ReplicatedDirectory", "shop", "data"): pb.Object(replicated_directory=directory)}
     assert set(group_of(listed, objects).copied) == {"n1"}
+
+
+def test_a_new_group_is_not_blocked_at_once_because_another_group_was_deleted_before() -> None:
+    """Epochs never repeat, so such a group starts with an epoch above zero."""
+    new = group(CopySet(), {}, record=GroupRecord(Assignment(epoch=7)), seen=GroupSeen(phase_since=NOW - 1))
+    assert decided(new).groups["shop"].phase is Phase.STOPPED
+
+
+def test_after_a_blackout_a_node_that_is_up_gets_time_to_report_its_replica() -> None:
+    booting = group(told={"n1": Copied("earlier-boot.1"), "n2": Copied(f"{BOOT}.9")})
+
+    def permitted(leads_for: float) -> str:
+        record = decide(replace(view(booting), leader_since=NOW - leads_for), NOW).groups.get("shop", booting.record)
+        return record.directories.permitted
+
+    assert permitted(directories.GRACE - 1) == ""
+    assert permitted(directories.GRACE + 1) == "n2"
