@@ -56,6 +56,8 @@ class Asking:
         self._decided = True
         """This node may have decided something that only the notes of its copy know."""
         self._giving = False
+        self._first_refusal = -1, 0.0
+        """The epoch, and the time at which the store first refused this node's rebooted replica in it."""
         self._left = around.here.takes_over
         """The disk that decides may say that this node goes on without the other copy."""
 
@@ -90,7 +92,7 @@ class Asking:
             log.info("%s: the set of copies: %s", self._group, e)
             return talk.Answer(question.number)
         answer = talk.Answer(question.number, copyset_of(told.copies), told.refused)
-        if isinstance(change, Begin) and await self._must_wait(answer):
+        if isinstance(change, Begin) and await self._must_wait(change, answer, epoch):
             return talk.Answer(question.number)
         if isinstance(change, Begin | Report) and not told.refused:
             self._decided = False
@@ -151,14 +153,25 @@ class Asking:
             log.info("%s: %s", self._group, e)
             self._left = True
 
-    async def _must_wait(self, answer: talk.Answer) -> bool:
-        """The last writer has not given the set back yet."""
-        copies = answer.copies
-        waits = answer.refused and copies is not None and copies.kept and copies.writer != self._around.here.node
+    async def _must_wait(self, begin: Begin, answer: talk.Answer, epoch: int) -> bool:
+        """Return whether a refusal is temporary, because the last writer or the leader has yet to act."""
+        copies, waits = answer.copies, False
+        if answer.refused and copies is not None:
+            is_kept = copies.kept and copies.writer != self._around.here.node
+            waits = is_kept or self._awaits_permission(begin, copies, epoch)
         self.waits = answer.refused if waits else ""
         if waits:
             await anyio.sleep(AGAIN)
-        return bool(waits)
+        return waits
+
+    def _awaits_permission(self, begin: Begin, copies: CopySet, epoch: int) -> bool:
+        """After a blackout a group stays on its node, which may be ready before the leader has heard every replica."""
+        node = self._around.here.node
+        if node not in copies.members or copies.permitted or copies.may_serve(node, begin.life):
+            return False
+        if self._first_refusal[0] != epoch:
+            self._first_refusal = epoch, anyio.current_time()
+        return anyio.current_time() < self._first_refusal[1] + SAYS
 
     def _forget(self) -> None:
         self._gave.unlink(missing_ok=True)

@@ -9,7 +9,7 @@ from hasys.directories import talk
 from hasys.directories.talk import Role, State
 from hasys.model.copyset import LEFT_BEHIND, Begin, CopySet, Drop, Notes
 from hasys.model.errors import Refused
-from hasys.reconciler.copyasking import Asking
+from hasys.reconciler.copyasking import SAYS, Asking
 from hasys.store.records import copyset_to
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -111,3 +111,19 @@ async def test_without_that_disk_the_store_tells_the_other_node_by_a_second_writ
     await here.asking.answer(talk.Ask(1, Drop(("n2",)), 9), State(Role.WRITING, "a", copies=KEPT), 4)
     assert [request.WhichOneof("change") for request in here.asked] == ["drop", "settle"]
     assert here.asked[1].settle.above == 10 + LEFT_BEHIND
+
+
+@pytest.mark.parametrize(("permitted", "waits"), [("", True), ("n2", False)])
+async def test_a_rebooted_replica_waits_briefly_until_the_leader_has_chosen_one(tmp_path, permitted, waits):
+    here = Here(tmp_path)
+    here.record = CopySet(KEPT.members, "n1", 4, 7, 9, "line", permitted=permitted)
+
+    async def refuse(request, timeout):
+        return api_pb2.ChangeCopySetResponse(copies=copyset_to(here.record), refused="it may lack changes")
+
+    here.change_copy_set = refuse
+    began, begin = anyio.current_time(), talk.Ask(1, Begin("rebooted", "new"), 9)
+    with anyio.fail_after(60):
+        while not (await here.asking.answer(begin, None, 4)).refused:
+            pass
+    assert (anyio.current_time() - began >= SAYS) == waits
