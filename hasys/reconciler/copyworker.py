@@ -286,7 +286,8 @@ class Kept:
                     try:
                         await self._run()
                     except HasysError as e:
-                        self.trouble = str(e)
+                        if not (isinstance(e, WorkerGone) and self._was_told_to_end()):
+                            self.trouble = str(e)
                     except Exception as e:  # the other groups of this node go on
                         log.exception("%s: the worker of its directories", self.group)
                         self.trouble = f"internal error: {type(e).__name__}: {e}"
@@ -297,6 +298,9 @@ class Kept:
             self._talk = self.state = None
             self._changed()
             ended.set()
+
+    def _was_told_to_end(self) -> bool:
+        return self._renews or (self.state is not None and self.state.role == Role.ENDING)
 
     async def _run(self) -> None:
         """Until it ends."""
