@@ -56,8 +56,11 @@ def expect_cluster_alert(world: World) -> None:
 
 
 def check_alerts(world: World, serving: Mapping[str, list[str]]) -> None:
-    """Every group that serves no client has an open critical alert, of its own or about the cluster."""
+    """Every group that is down, unless a user stopped it, has an open critical alert, or the cluster has one."""
     since, down = time.time(), [workload for workload in world.workloads if not serving[workload.name]]
+    if down and (status := world.leading_status()):
+        stopped = {group["name"] for group in status["groups"] if group["stopped"]}
+        down = [workload for workload in down if workload.name not in stopped]
 
     def silent_outage() -> str:
         return _unalerted(world, [workload.name for workload in down if not workload.serving_sites(since)])
