@@ -405,6 +405,8 @@ class View:
     """Every member knows the destination of a planned move."""
     home: str = ""
     """The site to whose nodes groups go by themselves."""
+    met_later_site: bool = False
+    """Another site has declared a takeover although this one still leads. It is a rival, or it has yielded."""
     elsewhere: tuple[str, ...] = ()
     """Members of other sites that have to answer before groups may run, which could run there too."""
     taking_over: bool = False

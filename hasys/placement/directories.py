@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from hasys.model.copyset import CopySet, formed, told, told_apart
+from hasys.model.copyset import SITE, CopySet, formed, told, told_apart
 from hasys.model.errors import Refused
 from hasys.model.records import Phase
 from hasys.model.view import Group, View
@@ -131,8 +131,11 @@ def _hear_notes(draft: Draft, group: Group) -> bool:
     record = group.record.directories
     if draft.view.taking_over:
         return _hear_both(draft, group)
+    notes = [copied.notes for copied in group.copied.values() if copied.notes is not None]
+    if draft.view.met_later_site:  # What that site recorded has a higher generation, and was given up.
+        notes = [one for one in notes if one.copies.generation < record.generation + SITE // 2]
     try:
-        newer = told(record, [copied.notes for copied in group.copied.values() if copied.notes is not None])
+        newer = told(record, notes)
     except Refused:
         return False  # two histories met: status says who has which copy, and an operator chooses
     if newer is not record:

@@ -175,6 +175,7 @@ class Controllers:
             prepares_moves=self._machine.level >= level.DESTINATIONS,
             changing=self._seats.changing,
             home=self._machine.home,
+            met_later_site=bool(self._machine.behind or self._engine.status().behind),
         )
 
     def _reign_of(self, authority: Authority, now: float) -> Reign:

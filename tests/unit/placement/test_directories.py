@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.api.schema.kinds import Ref
-from hasys.model.copyset import CopySet, Notes
+from hasys.model.copyset import SITE, CopySet, Notes
 from hasys.model.records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.model.view import Candidate, Copied, Group, GroupSeen, Operation, OperationType, View
@@ -144,3 +144,12 @@ def test_after_a_blackout_a_node_that_is_up_gets_time_to_report_its_replica() ->
 
     assert permitted(directories.GRACE - 1) == ""
     assert permitted(directories.GRACE + 1) == "n2"
+
+
+def test_the_replica_of_a_site_that_has_yielded_does_not_replace_the_set() -> None:
+    rival = replace(SET.forcing("n2", ahead=SITE), writer="n2", begun=SITE, line="other")
+    alone = replace(SET, members={"n1": WHOLE["n1"]})
+    met = group(alone, {"n1": Copied(WHOLE["n1"], Notes(copies=alone)), "n2": Copied(WHOLE["n2"], Notes(copies=rival))})
+    assert decide(replace(view(met), met_later_site=True), NOW).groups.get("shop", met.record).directories == alone
+    restored = decided(met).groups["shop"].directories
+    assert set(restored.members) == {"n2"}, "after a restore from an old backup, the newest replica counts"
