@@ -59,12 +59,12 @@ def furnish(packages: Sequence[str]) -> None:
 class Server:
     """A guest in the place of a :class:`hasys.lab.machine.Machine`."""
 
-    def __init__(self, lab: Lab, spec: Spec) -> None:
+    def __init__(self, lab: Servers, spec: Spec) -> None:
         self.spec, self.name = spec, spec.name
         self.ports = [port_name(spec.name, n) for n in range(spec.networks)]
         self._switch = lab.switch
         self._folder = lab.record.data / "cluster"
-        disks = [self._disk(lab.record.data, "own", ROOM), self._disk(lab.record.data, "volume", VOLUME)]
+        disks = [self._disk(lab.record.data, "own", ROOM), self._disk(lab.record.data, "volume", lab.volume)]
         run("mkfs.ext4", "-q", "-F", disks[0])
         for port, network in zip(self.ports, NETWORKS, strict=True):
             for line in (f"tuntap add {port} mode tap", f"link set {port} master {network} up"):
@@ -120,9 +120,17 @@ class Server:
 class Servers(Lab):
     """A lab whose nodes are guests."""
 
-    def __init__(self) -> None:
+    def __init__(self, volume: int = VOLUME) -> None:
+        """``volume`` is the size of each server's empty disk, in bytes."""
         prepare(BUILT / "root")
         super().__init__()
+        self.volume = volume
+
+    def power_on(self, name: str) -> None:
+        if name in NODES:  # A guest has no network namespace whose addresses could be followed.
+            self.machines[name].power_on()
+        else:
+            super().power_on(name)
 
     def machine(self, name: str, host: int, boot: Sequence[str] = (), *, pid1: bool = False) -> Any:
         if name not in NODES:
