@@ -20,7 +20,8 @@ PATH = tuple(f"{file}:{name}" for file, name in re.findall(r"^\| \d+ \| \[`(\S+)
 STORED, DECIDED, MAY, PREPARED, SPEAKS = PATH[:5], PATH[5:10], PATH[10:13], PATH[13:16], PATH[16:]
 HANDS_ON = re.findall(r"`(hasys/\S+)`", PAGE[PAGE.index("hands on what it gets") :])
 PROCESS = ("hasys/__main__.py", "hasys/cancelled.py", "hasys/cli/main.py", "hasys/cli/lazy.py", "hasys/cli/run.py",
-           "hasys/cli/serving.py", "hasys/api/server/main.py", "hasys/guard/main.py", "hasys/guard/loop.py")  # fmt: skip
+           "hasys/cli/serving.py", "hasys/api/server/main.py", "hasys/guard/main.py",
+           "hasys/guard/loop.py")  # fmt: skip
 """What a process is made of: on every stack of it, whatever it does."""
 
 
