@@ -9,6 +9,7 @@ from anyio import to_thread
 
 from hasys.directories import bypass
 from hasys.directories.client import WorkerGone, command, connect
+from hasys.postgresql.copy import HIDDEN
 from hasys.reconciler.copyaround import Around
 from hasys.resources.cgroup import Cgroup
 from hasys.resources.output import pipe_of
@@ -28,10 +29,11 @@ async def begin(around: Around, group: str, cgroup: Cgroup, paths: Mapping[str, 
     if writers := await to_thread.run_sync(bypass.writers, paths):
         raise Temporary(writers)
     try:
-        pipe = pipe_of(around.outputs.file(group, NAME))
+        # The group's own output is removed whenever it leaves this node, but the worker keeps running.
+        log = around.outputs.file(f"{HIDDEN}{group}", NAME)
     except OSError as e:
         raise Temporary(f"{around.outputs.directory}: {e.strerror}") from None
-    process = await start(Command(command(around.here.run_dir, group)), cgroup, pipe)
+    process = await start(Command(command(around.here.run_dir, group)), cgroup, pipe_of(log))
     around.tasks.start_soon(process.wait)
     with anyio.move_on_after(COMES_UP):
         while not process.has_ended():
@@ -40,4 +42,4 @@ async def begin(around: Around, group: str, cgroup: Cgroup, paths: Mapping[str, 
                     return
             except WorkerGone:
                 await anyio.sleep(0.05)
-    raise Temporary("the worker of the directories does not come up: 'hasys logs' says why")
+    raise Temporary(f"the worker of the directories does not start: its output is in {log}")

@@ -57,7 +57,7 @@ def test_a25_a_site_that_took_over_by_mistake_ends_and_its_copy_follows_again(la
     )
     lab.heal()
     cluster.wait(lambda status: status["cluster"]["rival"], 30, "the sites to meet")
-    output = cluster.machine("n2").root / "run/hasys/demo-n2/output/shop/directories.log"
+    output = cluster.machine("n2").root / "run/hasys/demo-n2/output/.copies.shop/directories.log"
     until(lambda: output.exists() and "dr1 may not write" in output.read_text(), 60, "n2 to refuse the rival")
     cluster.hasys("site", "yield", "busan", "--yes", timeout=240)
     assert [kept for node in ("n1", "n2") for kept in stage.below(node).rglob("kept-*")] == []
