@@ -13,6 +13,7 @@ from tests.lab.lifecycle.runner import run
 from tests.lab.lifecycle.steps import STEPS
 from tests.lab.lifecycle.topologies import TOPOLOGIES
 from tests.lab.lifecycle.workloads import WORKLOADS
+from tests.lab.lifecycle.world import running_world
 
 
 def main() -> int:
@@ -33,10 +34,8 @@ def main() -> int:
         _log(f"topology {name}, seed {options.seed}")
         began, records = time.monotonic(), Path("out") / f"lifecycle-{name}-{options.seed}"
         try:
-            count = run(
-                TOPOLOGIES[name], options.data or list(WORKLOADS), options.seed, seconds=60 * minutes / len(names),
-                script=script, log=_log, records=records,
-            )  # fmt: skip
+            with running_world(TOPOLOGIES[name], options.data or list(WORKLOADS), _log) as world:
+                count = run(world, options.seed, seconds=60 * minutes / len(names), script=script, records=records)
         except (AssertionError, TimeoutError, LabError) as error:
             _log(f"VIOLATION: {error}\nThe logs are in {records}.")
             return 1

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from hasys.lab.cluster import group_of
 from hasys.lab.feed import Status
-from tests.lab.lifecycle.workloads import INITIAL, PostgreSQL, Workload, Write
+from tests.lab.lifecycle.workloads import INITIAL, Workload, Write
 from tests.lab.lifecycle.world import AnnouncedLoss, World
 
 SETTLE_TIMEOUT = 120.0
@@ -83,8 +83,8 @@ def check_nothing_discarded(world: World) -> None:
 
 def check_one_holder(world: World, since: float) -> None:
     """No program and no disk was on two nodes at once, unless a mistaken command allowed it."""
-    if all(isinstance(workload, PostgreSQL) for workload in world.workloads):
-        return  # Its server runs on every node, so the lab has no program or disk to follow.
+    if not any(workload.is_followed for workload in world.workloads):
+        return
     world.lab.holders.wait_look(time.monotonic())
     for thing, overlap in world.lab.holders.overlaps(since):
         if not any(begin <= overlap.start and overlap.end <= end for begin, end in world.split_brains):

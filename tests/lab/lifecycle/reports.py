@@ -78,7 +78,7 @@ def check_downtime(world: World) -> None:
         reported = [(max(begin, since), min(end, until)) for begin, end in reported if end > since and begin < until]
         measured = outages([write.acknowledged for write in workload.writes().values()], since, until)
         unknown = report.unobserved - world.unobserved.get(workload.name, 0.0)
-        return (f"{workload.name}: {error}" for error in downtime_errors(measured, reported, unknown))
+        return (f"{workload.name}: {error}" for error in downtime_errors(measured, reported, unknown, workload.stall))
 
     def mismatch() -> str:
         compared = (workload for workload in world.workloads if workload.name not in world.unreportable)
@@ -97,16 +97,19 @@ def outages(acknowledged: Iterable[float], since: float, until: float) -> list[I
     return [(earlier, later) for earlier, later in pairwise(times) if later - earlier > 5 * client.INTERVAL]
 
 
-def downtime_errors(measured: Sequence[Interval], reported: Sequence[Interval], unobserved: float = 0.0) -> list[str]:
+def downtime_errors(
+    measured: Sequence[Interval], reported: Sequence[Interval], unobserved: float = 0.0, stall: float = 0.0
+) -> list[str]:
     """Describe each outage whose reported length is wrong.
 
     Intervals that touch are one outage. A pause that is shorter than the tolerance need not be reported. Up to
-    ``unobserved`` seconds may be missing, because the report declares that it knows nothing about them.
+    ``unobserved`` seconds may be missing, because the report declares that it knows nothing about them. Up to
+    ``stall`` seconds of each outage may be a pause of the replication.
     """
     errors = []
     for begin, end in _merged([*measured, *reported]):
         seen, told = (sum(b - a for a, b in side if begin <= a and b <= end) for side in (measured, reported))
-        shortfall = seen - told - TOLERANCE - CLIENT_ERROR
+        shortfall = seen - told - TOLERANCE - CLIENT_ERROR - stall
         if told - seen > TOLERANCE or shortfall > unobserved:
             moment = time.strftime("%T", time.gmtime(begin))
             errors.append(f"at {moment} the client saw {seen:.1f} s of downtime, and the report has {told:.1f} s")

@@ -4,40 +4,36 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from random import Random
 
 from hasys.lab.shell import LabError
 from tests.lab.lifecycle import checks, steps
 from tests.lab.lifecycle.steps import STEPS, Step
-from tests.lab.lifecycle.topologies import Topology
-from tests.lab.lifecycle.world import World, running_world
+from tests.lab.lifecycle.world import World
 
 
 def run(
-    topology: Topology, kinds: Sequence[str], seed: int, *, seconds: float = 0.0, script: Sequence[str] = (),
-    log: Callable[[str], None] = print, records: Path | None = None,
-) -> int:  # fmt: skip
+    world: World, seed: int, *, seconds: float = 0.0, script: Sequence[str] = (), records: Path | None = None
+) -> int:
     """Run the steps of ``script``, then random ones for ``seconds``, and restore the cluster at the end.
 
     The seed decides the steps and their targets, not how processes interleave. Returns the number of steps. Raises
     ``AssertionError``, ``TimeoutError`` or ``LabError`` at a violation, after it has saved the logs in ``records``.
     """
-    chance, count = Random(seed), 0
-    with running_world(topology, kinds, log) as world:
-        began = time.monotonic()
-        try:
-            steps.restore(world, chance)
-            for count, step in enumerate(_schedule(world, chance, script, seconds), start=1):
-                log(f"step {count}: {step.name}")
-                step.run(world, chance)
-                steps.observe(world)
-                checks.check_one_holder(world, began)
-        except (AssertionError, TimeoutError, LabError):
-            if records is not None:
-                _save_records(world, records)
-            raise
+    chance, count, began = Random(seed), 0, time.monotonic()
+    try:
+        steps.restore(world, chance)
+        for count, step in enumerate(_schedule(world, chance, script, seconds), start=1):
+            world.log(f"step {count}: {step.name}")
+            step.run(world, chance)
+            steps.observe(world)
+            checks.check_one_holder(world, began)
+    except (AssertionError, TimeoutError, LabError):
+        if records is not None:
+            _save_records(world, records)
+        raise
     return count
 
 
@@ -61,5 +57,6 @@ def _save_records(world: World, directory: Path) -> None:
         "".join(f"{one.subject} {one.reasons}\n" for one in world.manager.receiver.alerts)
     )
     for node in world.powered(world.cluster.nodes):
+        (directory / f"{node}.tail").write_text(world.cluster.machine(node).tail(300))
         commands = (("status",), ("directory", "status"), ("get", "postgresqls"), ("events", "--limit", "300"))
         (directory / f"{node}.status").write_text("\n".join(world.output(node, *argv) for argv in commands))

@@ -6,7 +6,6 @@ meet a degraded cluster. A command may be refused; it may never lose data.
 
 from __future__ import annotations
 
-import json
 import re
 import signal
 import time
@@ -16,13 +15,13 @@ from dataclasses import dataclass
 from datetime import datetime
 from random import Random
 
-from hasys.lab.cluster import group_of, runs
+from hasys.lab.cluster import runs
 from hasys.lab.feed import Status
 from hasys.lab.shell import LabError, until
 from tests.lab.lifecycle import checks, reports
 from tests.lab.lifecycle.checks import Violation, eventually
 from tests.lab.lifecycle.topologies import DR_NODE, DR_SITE
-from tests.lab.lifecycle.workloads import Directory, PostgreSQL, Workload
+from tests.lab.lifecycle.workloads import Directory, PostgreSQL, Volume, Workload
 from tests.lab.lifecycle.world import AnnouncedLoss, World
 
 BOOT_TIME = 2.0
@@ -55,7 +54,7 @@ def _step(weight: int, when: Callable[[World], object] = lambda world: True) -> 
 
 def draw(world: World, chance: Random) -> Step:
     """Choose the next step among those that are possible now."""
-    possible = [step for step in STEPS.values() if step.is_possible(world)]
+    possible = [step for step in STEPS.values() if step.name not in world.unsupported and step.is_possible(world)]
     return chance.choices(possible, [step.weight for step in possible])[0]
 
 
@@ -117,7 +116,9 @@ def blackout(world: World, chance: Random) -> None:
 def majority_loss(world: World, chance: Random) -> None:
     restore(world, chance)
     status = world.leading_status()
-    voters = [node["name"] for node in status["nodes"] if node["role"] != "Observer"] if status else []
+    voters = list(world.topology.home)
+    if status and status["cluster"]["home"] == DR_SITE:
+        voters = [DR_NODE]
     _power_off(world, chance.sample(voters, len(voters) - len(voters) // 2))
     reports.expect_cluster_alert(world)
 
@@ -235,6 +236,23 @@ def offline_promotion(world: World, chance: Random) -> None:
     restore(world, chance)
 
 
+@_step(2, lambda world: _is_intact(world) and world.workload(Volume.name))
+def offline_mount(world: World, chance: Random) -> None:
+    """An administrator stops hasys on a Standby that is cut off, mounts its DRBD replica by hand and writes to it."""
+    workload = world.workload(Volume.name)
+    assert isinstance(workload, Volume)
+    restore(world, chance)
+    if not (standby := _standby(world, workload)):
+        return
+    machine, number = world.cluster.machine(standby), _offline_number(workload)
+    machine.run("systemctl", "stop", f"hasys-demo-{standby}", timeout=200)
+    _isolate(world, standby)
+    workload.write_by_hand(machine, number)
+    workload.offline_writes.add(number)
+    _power_off(world, [standby])
+    restore(world, chance)
+
+
 # Sites.
 
 
@@ -338,7 +356,9 @@ def _repair(world: World) -> str:
         group = next((group for group in status["groups"] if group["name"] == workload.name), None)
         if group is None:
             return f"{workload.name} does not exist"
-        if group["stopped"]:
+        if arguments := workload.repair(status):
+            world.command(terminal, *arguments, timeout=400)
+        elif group["stopped"]:
             world.command(terminal, "start", workload.name)
         elif group["phase"] == "Failed":
             world.command(terminal, "retry", workload.name)
@@ -346,23 +366,12 @@ def _repair(world: World) -> str:
             world.command(terminal, "switchover", workload.name, "--to", "n1")
         if not runs(status, workload.name):
             return f"{workload.name} is {group['phase']}: {group['reason']}"
-        replicas = _replicas(world, status, workload)
+        replicas = workload.replicas(status)
         if workload.is_replicated and (len(replicas) < len(workload.nodes) or {*replicas.values()} - _HEALTHY_REPLICAS):
             return f"the replicas of {workload.name} are {replicas}"
         if workload.is_replicated and group["active"] != DR_NODE and "InStep" not in replicas.values():
             return f"no replica of {workload.name} is in sync: {replicas}"
     return ""
-
-
-def _replicas(world: World, status: Status, workload: Workload) -> dict[str, str]:
-    """Return the state of each node's replica."""
-    if isinstance(workload, PostgreSQL):
-        with suppress(LabError, LookupError):
-            found = json.loads(world.cluster.hasys("get", "postgresql/service", "-g", workload.name, "-o", "json"))
-            return {node: replica["state"] for node, replica in found["status"]["copies"].items()}
-        return {}
-    resources = group_of(status, workload.name)["resources"]
-    return {replica["node"]: replica["state"] for resource in resources for replica in resource.get("copies", ())}
 
 
 def _members_not_ready(status: Status | None) -> str:

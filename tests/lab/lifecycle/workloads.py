@@ -5,12 +5,15 @@ from __future__ import annotations
 import json
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from hasys.lab import database
+from hasys.lab.cluster import group_of
+from hasys.lab.feed import Status
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, run
 from tests.lab import disks
@@ -39,6 +42,10 @@ class Workload(ABC):
     host: int
     """The last part of its virtual IP. At a DR site it is ten higher."""
     is_replicated = True
+    is_followed = True
+    """Whether the lab can see on which nodes its program and its disk are in use."""
+    stall = 0.0
+    """Seconds for which writes may wait for a lost replica. The availability report does not count that as downtime."""
 
     def __init__(self, cluster: Cluster, topology: Topology) -> None:
         self.cluster, self.topology = cluster, topology
@@ -65,6 +72,15 @@ class Workload(ABC):
     @abstractmethod
     def read_export(self, machine: Machine, export: Path) -> set[int]:
         """Return the numbers in an exported quarantine entry, read as an administrator would."""
+
+    def replicas(self, status: Status) -> dict[str, str]:
+        """Return the state of each node's replica."""
+        resources = group_of(status, self.name)["resources"]
+        return {replica["node"]: replica["state"] for resource in resources for replica in resource.get("copies", ())}
+
+    def repair(self, status: Status) -> Sequence[str]:
+        """Return the arguments of the command that the manual gives for the present state of the data, if any."""
+        return ()
 
     def manifest(self, first_copy: str = "n1") -> str:
         nodes = [{"name": name, "priority": 100 - 40 * place} for place, name in enumerate(self.nodes)]
@@ -171,8 +187,56 @@ class SharedDisk(_Files):
         return [self._object("SharedDisk", "data", spec), self._service()]
 
 
+class Volume(_Files):
+    """A DRBD volume. It needs guests as nodes; see tests/vm/lifecycle.py."""
+
+    name, host, path = "volume", 104, "/srv/volume"
+    is_followed = False
+    stall = 4.0  # The ping interval and the ping timeout of DRBD.
+
+    def prepare(self) -> None:
+        self.cluster.hasys(
+            "volume", "create", "data", "-g", self.name, "--mount", self.path, "--disk", "/dev/vdb", timeout=300
+        )
+        active = self.cluster.machine(self.cluster.wait_running(self.name, timeout=300))
+        active.run("sh", "-c", f"seq {INITIAL[0]} {INITIAL[-1]} >{self.path}/journal.initial && sync")
+
+    def resources(self, first_copy: str) -> list[dict[str, Any]]:
+        return [self._service()]
+
+    def replicas(self, status: Status) -> dict[str, str]:
+        replicas = json.loads(self.cluster.hasys("get", "group", self.name, "-o", "json"))["status"].get("copies", {})
+        partner = replicas.get("data", {}).get("partner")
+        return {group_of(status, self.name)["active"]: "Primary", **({partner: "InStep"} if partner else {})}
+
+    def repair(self, status: Status) -> Sequence[str]:
+        group = group_of(status, self.name)
+        is_split = any("cs:StandAlone" in self.cluster.machine(node).run("cat", "/proc/drbd") for node in self.nodes)
+        if not (is_split and group["active"]):
+            return ()
+        return "volume", "resolve", "data", "--victim", next(node for node in self.nodes if node != group["active"])
+
+    def write_by_hand(self, machine: Machine, number: int) -> None:
+        """Promote the replica of a node that is cut off, and store a number in it."""
+        promote = "drbdadm disconnect --force data; drbdadm primary --force data"
+        store = f"mount /dev/drbd0 {self.path}; echo {number} >{self.path}/journal.{number}; umount {self.path}"
+        machine.run("sh", "-ec", f"{promote}; mkdir -p {self.path}; {store}; drbdadm secondary data")
+
+    def read_export(self, machine: Machine, export: Path) -> set[int]:
+        mount = f"modprobe loop; mkdir -p /run/image; mount -o loop $(find {export} -type f) /run/image"
+        numbers = machine.run("sh", "-ec", f"{mount}; cat /run/image/journal.*; umount /run/image")
+        return {int(word) for word in numbers.split() if word.isdigit()}
+
+
 class PostgreSQL(Workload):
     name, host = "postgresql", 103
+    is_followed = False  # Its server runs on every node.
+
+    def replicas(self, status: Status) -> dict[str, str]:
+        with suppress(LabError, LookupError):
+            found = json.loads(self.cluster.hasys("get", "postgresql/service", "-g", self.name, "-o", "json"))
+            return {node: replica["state"] for node, replica in found["status"]["copies"].items()}
+        return {}
 
     def prepare(self) -> None:
         for name in self.nodes:

@@ -49,6 +49,8 @@ class World:
     workloads: Sequence[Workload]
     manager: Manager
     log: Callable[[str], None]
+    unsupported: frozenset[str] = frozenset()
+    """The steps that these machines cannot run."""
     isolated: set[str] = field(default_factory=set)
     """The members that a partition separates from the others."""
     drained: set[str] = field(default_factory=set)

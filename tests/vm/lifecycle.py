@@ -1,0 +1,56 @@
+"""The life-cycle test (tests/lab/lifecycle) on a DRBD volume, with guests as nodes and a witness beside them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import yaml
+
+from hasys.lab import booted
+from hasys.lab.cluster import hasys_command
+from tests.lab.lifecycle.topologies import Topology
+from tests.lab.lifecycle.workloads import Volume
+from tests.lab.lifecycle.world import World
+from tests.lab.manager import Manager
+from tests.lab.typist import Typed, typed
+from tests.vm.guests import built
+from tests.vm.servers import Cluster, Servers
+
+TOPOLOGY = Topology("guests", profile="wan")
+VOLUME = 32 << 20
+"""Bytes. DRBD resyncs all of a small volume after a crash, and each split brain leaves an image of it."""
+UNSUPPORTED = frozenset({"shutdown", "kill-process", "delete-and-apply"})
+
+
+class GuestWorld(World):
+    """Commands run on the client and ask one member only, because they take several seconds to start in a guest."""
+
+    def _run(self, node: str, *argv: str, timeout: float = 120.0, feed: str | None = None) -> Typed:
+        if argv[0] == "quarantine":
+            return Typed(0, self.cluster.machine(node).run(*hasys_command(), *argv, timeout=timeout), "")
+        return typed(self.lab.client, ("--context", str(self._context(node)), *argv), feed, timeout)
+
+    def _context(self, node: str) -> Path:
+        settings = yaml.safe_load(self.cluster.client_settings.read_text())
+        host = self.cluster.machine(node).spec.host
+        settings["servers"] = [server for server in settings["servers"] if f".0.{host}:" in server]
+        file = self.cluster.client_settings.with_name(f"{node}.yaml")
+        file.write_text(yaml.safe_dump(settings))
+        return file
+
+
+@contextmanager
+def running_world(log: Callable[[str], None]) -> Iterator[World]:
+    """Start the cluster with its one group, and the client."""
+    built()
+    with Servers(VOLUME) as lab:
+        cluster = Cluster(lab, profile=TOPOLOGY.profile)
+        booted.start(cluster)
+        cluster.wait_ready()
+        workload = Volume(cluster, TOPOLOGY)
+        workload.prepare()
+        cluster.apply(workload.manifest())
+        workload.start_clients()
+        yield GuestWorld(cluster, TOPOLOGY, [workload], Manager(cluster), log, UNSUPPORTED)
