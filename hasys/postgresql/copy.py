@@ -9,7 +9,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.model.errors import HasysError
-from hasys.postgresql import disk, localfiles, places, unlogged
+from hasys.postgresql import disk, places, remaking, unlogged
 from hasys.postgresql.backup import Backup
 from hasys.postgresql.cluster import Cluster
 from hasys.postgresql.disk import Note
@@ -146,7 +146,7 @@ class Copy:
         """After :meth:`stop`: the distribution starts it again. Only the last ``primary`` can be written to then; any
         other copy stays a standby, which somebody may promote."""
         here = self._here
-        await here.cluster.threads.run(localfiles.restore, here.cluster.data)
+        await here.cluster.threads.run(remaking.restore_own_files, here.cluster)
         await here.cluster.threads.run(unlogged.reveal, here.cluster)
         is_restore = await here.cluster.threads.run((here.cluster.data / "recovery.signal").exists)
         if primary and not is_restore:  # opening a restored backup would end its recovery before the target

@@ -11,7 +11,7 @@ from typing import NoReturn
 
 import anyio
 
-from hasys.postgresql import archive, disk, localfiles, places, preservation, remaking, source, typos, unlogged
+from hasys.postgresql import archive, disk, places, preservation, remaking, source, typos, unlogged
 from hasys.postgresql.decisions import Way, follows, log_is_gone, may_touch, way
 from hasys.postgresql.disk import Note, Remark
 from hasys.postgresql.divergence import Keep
@@ -123,7 +123,7 @@ class Following:
         await here.cluster.threads.run(self._spare_foreign_server, peer)
         await here.server.clear()
         await here.cluster.threads.run(unlogged.reveal, here.cluster)
-        await here.cluster.threads.run(localfiles.restore, here.cluster.data)
+        await here.cluster.threads.run(remaking.restore_own_files, here.cluster)
         found = await here.cluster.threads.run(disk.control, here.cluster)
         note = await here.cluster.threads.run(disk.remark, here.cluster)
         try:

@@ -6,14 +6,15 @@ import os
 import re
 import shutil
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 import anyio
 
 from hasys.model.errors import HasysError
-from hasys.postgresql import archive, disk, localfiles, places, source
-from hasys.postgresql.cluster import Cluster
+from hasys.postgresql import archive, disk, localfiles, logdirectories, places, source
+from hasys.postgresql.cluster import Cluster, ask_setting, read_setting
 from hasys.postgresql.disk import FIRST_USER_OID, Note, Remark
 from hasys.postgresql.here import Here
 from hasys.postgresql.port import Peer, State
@@ -36,6 +37,7 @@ async def rewind(here: Here, peer: Peer, found: Source) -> str:
     unchanged = await here.cluster.threads.run(_as_former_primary, here.cluster)
     await here.cluster.threads.run(localfiles.save, here.cluster)
     await here.cluster.threads.run(disk.mark, here.cluster, Note.REWINDING)
+    await here.cluster.threads.run(_save_logs, here.cluster)
     await here.cluster.threads.run(disk.may_open, here.cluster)
     here.settings.hold(wal_keep_size="100TB")  # its own recovery must not remove the log that the next step reads
     await here.cluster.threads.run(places.make, here.cluster, found.spaces)
@@ -50,13 +52,26 @@ async def rewind(here: Here, peer: Peer, found: Source) -> str:
     else:  # it would let the server recover with the settings that are among the data, and there are none
         await here.server.alone("select 1;")
     trouble = await here.server.use("pg_rewind", *words, within=LONG, environment=source.access(here.password))
-    await here.cluster.threads.run(localfiles.restore, here.cluster.data)
+    await here.cluster.threads.run(restore_own_files, here.cluster)
     if not trouble:
         await here.cluster.threads.run(archive.forget_inherited, here.cluster)
     elif not _CHANGES.search(here.server.said):
         await here.cluster.threads.run(disk.stay_standby, here.cluster)
         await here.cluster.threads.run(disk.write_remark, here.cluster, unchanged)
     return trouble
+
+
+def restore_own_files(cluster: Cluster) -> None:
+    """Put this node's settings and server logs back after a rewind or a clone, also after an interrupted one."""
+    localfiles.restore(cluster.data)
+    logdirectories.restore(cluster.data)
+
+
+def _save_logs(cluster: Cluster) -> None:
+    configured = ""
+    with suppress(Permanent):  # An empty data directory has neither settings nor logs.
+        configured = read_setting(cluster.config.parent, ask_setting(cluster, "log_directory"))
+    logdirectories.save(cluster.data, configured)
 
 
 def _as_former_primary(cluster: Cluster) -> Remark:
@@ -83,7 +98,7 @@ async def copy(here: Here, peer: Peer, found: Source, why: str) -> str:
         tasks.start_soon(_show, here, peer, message)
         trouble = await here.server.use("pg_basebackup", *words, within=LONG, environment=source.access(here.password))
         tasks.cancel_scope.cancel()
-    await here.cluster.threads.run(localfiles.restore, here.cluster.data)
+    await here.cluster.threads.run(restore_own_files, here.cluster)
     return trouble
 
 
@@ -135,6 +150,7 @@ def _wipe(cluster: Cluster, spaces: Sequence[str], wanted: Sequence[str]) -> Pat
                 raise Permanent(f"{path} is not part of this replica, and a clone needs an empty {directory}; move it")
     localfiles.save(cluster)
     disk.write_remark(cluster, Remark(Note.COPYING, spaces=tuple(spaces), wal=str(wal or "")))
+    _save_logs(cluster)
     for path in (path for space in spaces for path in Path(space).glob("*") if own.fullmatch(path.name)):
         shutil.rmtree(path)
     for directory in (*patterns, cluster.data):

@@ -1,0 +1,68 @@
+"""Keep this node's server logs while a rewind or a clone replaces its data directory.
+
+With ``logging_collector``, the logs lie in the data directory by default. Both tools would replace them with the
+primary's, and with them the only record of why this server failed. They wait in ``<data directory>.hasys-logs``
+meanwhile. Both functions block, and can be repeated after a crash.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import shutil
+from pathlib import Path
+
+from hasys.files import sync_names
+from hasys.quarantine import copy_tree
+
+_USUAL = ("log", "pg_log")
+_TOP_LEVEL = re.compile(r"^(?!pg_|base\b|global\b)(\w[\w-]*)(?:/|$)")
+"""The first component of a relative path, unless it is one of PostgreSQL's own directories."""
+
+
+def save(data: Path, configured: str) -> None:
+    """Move the log directories, or the links to them, out of the data directory. ``configured`` is log_directory."""
+    restore(data)
+    saved = _directory(data)
+    for name in {*_USUAL, *_TOP_LEVEL.findall(configured)}:
+        if os.path.lexists(data / name) and not os.path.ismount(data / name) and not saved.is_symlink():
+            saved.mkdir(mode=0o700, exist_ok=True)
+            _move(data / name, saved / name)
+
+
+def restore(data: Path) -> None:
+    """Put the saved directories back, in place of those that came from the primary."""
+    saved = _directory(data)
+    if saved.is_symlink() or not saved.is_dir() or not data.is_dir():
+        return
+    for path in saved.iterdir():
+        if not path.suffix:  # Anything else is left over from an interrupted move.
+            _remove(data / path.name)
+            _move(path, data / path.name)
+    shutil.rmtree(saved)
+
+
+def _directory(data: Path) -> Path:
+    return data.with_name(f"{data.name}.hasys-logs")
+
+
+def _move(source: Path, target: Path) -> None:
+    """Move a tree so that its name always refers to the whole of it, even if the data directory is a mount point."""
+    try:
+        source.rename(target)
+    except OSError as error:
+        if error.errno != errno.EXDEV:
+            raise
+        copy_tree(source, target)
+        moved = source.rename(source.with_name(f"{source.name}.moved"))
+        sync_names(source.parent)
+        _remove(moved)
+    sync_names(target.parent)
+
+
+def _remove(path: Path) -> None:
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)
