@@ -233,7 +233,8 @@ class OutageTracker:
         if group.interrupted or not answers:
             return
         group.interrupted = bool(group.holder) and group.holder in answers
-        if len(group.periods) == 1 and self.silence < ALERT_AFTER + self._lease:
+        is_new = len(group.periods) == 1 and group.periods[0].begin >= (self._episode or 0)
+        if is_new and self.silence < ALERT_AFTER + self._lease:
             # Surviving members answer only a few seconds after the failure, but they can date it.
             failed = self._leader_lost_at()
             if group.interrupted and not self._has_policy:
@@ -280,9 +281,12 @@ class OutageTracker:
             self._down_since.pop(gone, None)
 
     def _on_return(self, status: api.StatusResponse, began: int, *, same_leader: bool) -> None:
-        if same_leader:
+        if same_leader:  # Only the manager was cut off. An outage from before this episode stays.
             for name, group in self.groups.items():
-                self._erase(name, group)
+                while group.periods and group.periods[-1].begin >= began:
+                    self._drop_last(name, group)
+                if not group.periods:
+                    self._close(name, group)
             return
         for view in status.groups:
             if view.name not in self.groups:
@@ -324,11 +328,6 @@ class OutageTracker:
         period = group.periods.pop()
         self._changes[name, period.begin] = None
         return period
-
-    def _erase(self, name: str, group: TrackedGroup) -> None:
-        while group.periods:
-            self._drop_last(name, group)
-        self._close(name, group)
 
     def _close(self, name: str, group: TrackedGroup) -> None:
         self._changes.update(((name, period.begin), period) for period in group.periods)

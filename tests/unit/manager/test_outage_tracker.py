@@ -227,3 +227,22 @@ def test_a_member_reports_the_groups_that_its_guard_permits() -> None:
     groups = [{"group": name, "permitted": name != "fenced"} for name in ("web", "db", "farm@n1", "fenced")]
     oaths = [{"group": "web", "byPolicy": False}, {"group": "db", "byPolicy": True}]
     assert held_groups({"groups": groups, "oaths": oaths}) == {"web": True, "db": False, "farm": False}
+
+
+@pytest.mark.parametrize("gap", ["no status", "manager restart"])
+def test_a_gap_during_the_recovery_does_not_erase_the_outage(gap: str) -> None:
+    observer = Observer()
+    observer.run(300)
+    observer.run(10, with_majority(term=2, leased=False))
+    observer.run(3) if gap == "no status" else observer.restart_after(3)
+    observer.run(17, with_majority(term=2, leased=False))
+    observer.run(100, with_majority(term=2))
+    assert observer.totals([event(3, "GroupRunning", 432, group="web", epoch=1)]) == _about(332)
+
+
+def test_a_second_loss_of_the_majority_keeps_the_first_outage() -> None:
+    observer = Observer()
+    observer.run(300, without_majority("n2"))
+    observer.run(2, with_majority(term=2, leased=False))
+    observer.run(60, without_majority("n2"))
+    assert observer.totals() == _about(362)
