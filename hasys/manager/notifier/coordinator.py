@@ -104,7 +104,9 @@ class Coordinator:
         subjects = {_subject(parcel.contact, incident), _subject("", incident)}
         for requested, state in capable:
             if requested >= queued + GRACE and not state.undecided and subjects.isdisjoint(state.pending):
-                return Decision.DISCARD
+                # This notifier has tried to send only if no superior could. One that was absent saw no outage.
+                is_unseen = parcel.attempts and any(one.reason in observed.GRADES for one in incident.events)
+                return Decision.SEND if is_unseen else Decision.DISCARD
         return Decision.WAIT
 
     def on_delivered(self, parcels: Sequence[Parcel]) -> None:

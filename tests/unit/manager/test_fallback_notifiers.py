@@ -242,3 +242,18 @@ def test_root_acts_on_the_directory_of_a_service_only_as_its_owner(tmp_path: Pat
     )
     subprocess.run([sys.executable, "-c", program, str(directory)], check=True)
     assert (directory / "f").stat().st_uid == owner
+
+
+async def test_an_undelivered_outage_alert_is_not_discarded_when_the_manager_returns(senders: Senders) -> None:
+    """The manager, the majority and the route to the mail server failed together, so the manager saw nothing."""
+    senders.dead.add(MANAGER)
+    for world in senders.worlds.values():
+        world.refusal = "no route to host"
+    senders.show(without_majority("n2"))
+    await senders.run(60)
+    senders.show(with_majority(term=2))
+    await senders.run(15)
+    for world in senders.worlds.values():
+        world.refusal = ""
+    await senders.start(MANAGER)
+    assert any(subject.startswith("[Critical]") for _, subject in await senders.run(120))
