@@ -32,6 +32,8 @@ log = logging.getLogger("hasys.manager")
 
 TURN = 1.0
 """Seconds between two looks."""
+WRITE_TIMEOUT = 3.0
+"""Seconds after which messages are sent although the database has not stored them. It may be down with the cluster."""
 KEPT = 30 * 86400.0
 """Seconds for which ended deliveries are shown."""
 _SIGN = 4 * 60
@@ -80,6 +82,7 @@ class Teller:
         """Contact -> why its last message did not arrive."""
         self._pruned = monotonic()
         self._full = False
+        self._writing: asyncio.Future[None] | None = None
 
     async def told(self, cluster: Cluster, events: Sequence[objects.Event]) -> None:
         """Listens to the events of all clusters. Never raises: what goes wrong here is no trouble of the cluster."""
@@ -115,14 +118,16 @@ class Teller:
         for _, parcels in ready:
             for parcel in parcels:
                 parcel.sending = True
-        await self._write()
+        if self._writing is None or self._writing.done():
+            self._writing = self._start(self._write())
+            await asyncio.wait([self._writing], timeout=WRITE_TIMEOUT)
         for contact, parcels in ready:
             self._start(self._deliver(contact, parcels))
         self._beat()
         self.last_turn = self._monotonic()
         if self._monotonic() - self._pruned > 3600:
             self._pruned = self._monotonic()
-            await book.prune(now - KEPT)
+            self._start(book.prune(now - KEPT))
 
     async def idle(self) -> None:
         """When all that was begun has ended."""
@@ -289,10 +294,11 @@ class Teller:
         except NotSent as error:
             self._note(contact, str(error))
 
-    def _start(self, work: Awaitable[None]) -> None:
+    def _start(self, work: Awaitable[None]) -> asyncio.Future[None]:
         task = asyncio.ensure_future(work)
         self._sending.add(task)
         task.add_done_callback(self._ended)
+        return task
 
     def _ended(self, task: asyncio.Future[None]) -> None:
         self._sending.discard(task)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -303,3 +304,23 @@ async def test_other_systems_are_told_everything_also_in_a_silence(world: World)
     ((contact, message),) = world.sent
     assert contact == "log"
     assert [one.reason for one in message.incidents[0].events][-1] == "ObjectChanged"
+
+
+async def test_a_database_that_hangs_does_not_hold_alerts_back(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    answers, do = asyncio.Event(), world.database.do
+
+    async def hang(work):
+        await answers.wait()
+        return await do(work)
+
+    monkeypatch.setattr(world.database, "do", hang)
+    monkeypatch.setattr("hasys.manager.telling.teller.WRITE_TIMEOUT", 0.0)
+    await world.tell(event("GroupFailed", world.now))
+    async with asyncio.timeout(30):
+        for _ in range(10):
+            world.now += 1
+            await world.teller.turn()
+            await asyncio.sleep(0)
+    assert world.subjects() == ["[Critical] web failed - factory"]
+    answers.set()
+    await world.teller.idle()
