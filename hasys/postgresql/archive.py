@@ -86,7 +86,9 @@ def pending(cluster: Cluster, source: Source) -> list[str]:
             names += [segment.name, *sorted(name for name in ready if re.fullmatch(rf"{segment.name}.+backup", name))]
             # A crash can come between the last write to a segment and the creation of its status file.
             if segment.end > control.checkpoint and not (_status(cluster) / f"{segment.name}.done").exists():
-                ready.add(segment.name)
+                later = divergence.Span(segment.timeline, segment.end)
+                if divergence.segments_of(cluster, later, source.segment):  # Otherwise it is partial or recycled.
+                    ready.add(segment.name)
     return [name for name in names if name in ready]
 
 

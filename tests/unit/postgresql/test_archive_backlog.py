@@ -1,0 +1,25 @@
+"""Which WAL segments a former primary archives before it follows the new primary."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from hasys.postgresql import archive, disk
+from hasys.postgresql.source import Source
+
+SEGMENT = 1 << 20
+
+
+@pytest.mark.parametrize(("written", "expected"), [((5,), []), ((5, 6), [5]), ((5, 6, 7), [5, 6])])
+def test_only_complete_segments_are_archived(tmp_path, monkeypatch, written, expected):
+    """The WAL of this node ends before the fork, as after a restore of its virtual machine. The rest is recycled."""
+    (tmp_path / "pg_wal/archive_status").mkdir(parents=True)
+    names = {number: f"{1:08X}{0:08X}{number:08X}" for number in (5, 6, 7)}
+    for number, name in names.items():
+        address = (number if number in written else 2) * SEGMENT
+        (tmp_path / "pg_wal" / name).write_bytes(bytes(8) + address.to_bytes(8, "little"))
+    monkeypatch.setattr(disk, "control", lambda _: disk.Control("system", "in production", 1, 5 * SEGMENT + 40, 0, 0))
+    monkeypatch.setattr(disk, "remark", lambda _: disk.Remark(disk.Note.PRIMARY, 1))
+    source = replace(Source(15, "system", 2, 2, "", 0, {1: 9 * SEGMENT + 40}), segment=SEGMENT)
+    assert archive.pending(SimpleNamespace(data=tmp_path), source) == [names[number] for number in expected]
