@@ -91,6 +91,8 @@ def was_synchronous_failover(spans: Sequence[Span], record: Copies, source: Sour
     Both set ``given_up``. A site or a restored store may not have known the newest timelines, but it then skips
     timeline numbers, so the successor must have the very next number.
     """
+    if len(spans) > 1:  # A later timeline had a primary of its own, which may have acknowledged commits.
+        return False
     first = spans[0].timeline
     return first > record.given_up and first in source.forks and first + 1 in (*source.forks, source.line)
 

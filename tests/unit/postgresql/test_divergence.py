@@ -115,3 +115,9 @@ def test_the_count_is_unknown_if_a_checkpoint_has_removed_the_wal(tmp_path: Path
 
 def test_a_recycled_segment_holds_no_commits(tmp_path: Path) -> None:
     assert count(tmp_path, None, written=0) == 0
+
+
+def test_a_site_that_wrote_on_its_own_timeline_is_no_synchronous_failover() -> None:
+    """The first site failed over by itself meanwhile, from a position just before that of the other site's fork."""
+    spans = diverged(history({1: 1, 2: 9, 3: 60}, 104), history({1: 1, 2: 9, 3: 50}, 4))
+    assert not divergence.was_synchronous_failover(spans, Copies(), primary(4, {1: 1, 2: 9, 3: 50}))
