@@ -35,6 +35,8 @@ end $$
 """
 _OPTIONS = (
     "-c synchronous_commit=local -c default_transaction_read_only=off -c statement_timeout=0 -c search_path=pg_catalog"
+    # A client that holds the table's lock may be waiting for a commit that only the end of the promotion releases.
+    " -c lock_timeout=5s"
 )
 
 
