@@ -8,13 +8,17 @@ meanwhile. Both functions block, and can be repeated after a crash.
 from __future__ import annotations
 
 import errno
+import logging
 import os
 import re
 import shutil
+import time
 from pathlib import Path
 
 from hasys.files import sync_names
-from hasys.quarantine import copy_tree
+from hasys.quarantine import copy_tree, disk_usage
+
+log = logging.getLogger(__name__)
 
 _USUAL = ("log", "pg_log")
 _TOP_LEVEL = re.compile(r"^(?!pg_|base\b|global\b)(\w[\w-]*)(?:/|$)")
@@ -27,8 +31,11 @@ def save(data: Path, configured: str) -> None:
     saved = _directory(data)
     for name in {*_USUAL, *_TOP_LEVEL.findall(configured)}:
         if os.path.lexists(data / name) and not os.path.ismount(data / name) and not saved.is_symlink():
-            saved.mkdir(mode=0o700, exist_ok=True)
-            _move(data / name, saved / name)
+            try:
+                saved.mkdir(mode=0o700, exist_ok=True)
+                _move(data / name, saved / name)
+            except OSError as error:  # Logs must not prevent the replica from rejoining.
+                log.warning("the server logs in %s are replaced by the primary's: %s", data / name, error)
 
 
 def restore(data: Path) -> None:
@@ -39,7 +46,12 @@ def restore(data: Path) -> None:
     for path in saved.iterdir():
         if not path.suffix:  # Anything else is left over from an interrupted move.
             _remove(data / path.name)
-            _move(path, data / path.name)
+            try:
+                _move(path, data / path.name)
+            except OSError as error:
+                log.warning("the server logs stay in %s: %s", path, error)
+                saved.rename(saved.with_name(f"{saved.name}.{time.time():.0f}"))
+                return
     shutil.rmtree(saved)
 
 
@@ -54,6 +66,8 @@ def _move(source: Path, target: Path) -> None:
     except OSError as error:
         if error.errno != errno.EXDEV:
             raise
+        if 2 * disk_usage(source) > shutil.disk_usage(target.parent).free:
+            raise OSError(errno.ENOSPC, f"{target.parent} has too little free space") from None
         copy_tree(source, target)
         moved = source.rename(source.with_name(f"{source.name}.moved"))
         sync_names(source.parent)

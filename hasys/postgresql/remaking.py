@@ -20,7 +20,7 @@ from hasys.postgresql.here import Here
 from hasys.postgresql.port import Peer, State
 from hasys.postgresql.server import LONG
 from hasys.postgresql.source import Source
-from hasys.resources.port import Permanent
+from hasys.resources.port import Permanent, Temporary
 
 PROGRESS = 2.0
 """Seconds between two looks at that."""
@@ -69,7 +69,7 @@ def restore_own_files(cluster: Cluster) -> None:
 
 def _save_logs(cluster: Cluster) -> None:
     configured = ""
-    with suppress(Permanent):  # An empty data directory has neither settings nor logs.
+    with suppress(Permanent, Temporary):  # An empty data directory has neither settings nor logs.
         configured = read_setting(cluster.config.parent, ask_setting(cluster, "log_directory"))
     logdirectories.save(cluster.data, configured)
 

@@ -3,6 +3,7 @@
 import errno
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -49,3 +50,15 @@ def test_no_directory_with_data_is_taken_for_a_log_directory(data, configured):
         (data / name).mkdir()
     logdirectories.save(data, configured)
     assert list(data.parent.iterdir()) == [data]
+
+
+def test_logs_that_do_not_fit_beside_the_data_directory_stay_where_they_are(tmp_path, monkeypatch):
+    def cross_device(source, target):
+        raise OSError(errno.EXDEV, "Invalid cross-device link")
+
+    (tmp_path / "data/log").mkdir(parents=True)
+    (tmp_path / "data/log/monday.log").write_text("own")
+    monkeypatch.setattr(Path, "rename", cross_device)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
+    logdirectories.save(tmp_path / "data", "log")
+    assert [file.parent.parent.name for file in tmp_path.rglob("*.log")] == ["data"]
