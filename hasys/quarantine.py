@@ -152,6 +152,15 @@ class Quarantine:
         if os.path.lexists(data):
             _remove(data)
             sync_names(data.parent)
+        self._delete_record(entry)
+
+    def forget(self, location: Path) -> None:
+        """Delete the record of a location, but not the data that is there now."""
+        for entry in self.entries():
+            if entry.location == location:
+                self._delete_record(entry)
+
+    def _delete_record(self, entry: Entry) -> None:
         self._record(entry).unlink(missing_ok=True)
         self._reported(entry).unlink(missing_ok=True)
         sync_names(self._index)

@@ -130,6 +130,7 @@ class ConfigFile(Driver):
             return
         place, why = self.around.place, "the file was edited on this node and replaced by the cluster's version"
         try:
+            self._quarantine.forget(kept)  # The name was free, so an entry for it describes an earlier edit.
             self._quarantine.register(Origin("ConfigFile", place.group, place.name, str(self._file.path), why), kept)
         except OSError as error:
             log.warning("%s is not listed in the quarantine: %s", kept, error)

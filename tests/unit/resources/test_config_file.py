@@ -244,3 +244,16 @@ async def test_a_text_of_the_manifest_with_a_mistake_is_taken_back_everywhere(
     store.wants("b\n")
     await store.run()
     assert (store.path.read_text(), checked.called[-2:]) == ("b\n", ["check", "reload"])
+
+
+async def test_a_second_edit_gets_its_own_quarantine_entry_although_it_reuses_the_file_name(store: Store) -> None:
+    quarantine, ids = Quarantine(store.folder / "quarantine"), set()
+    store.wants("a\n")
+    await store.run(1)
+    for epoch in (2, 3):
+        store.path.write_text(f"edit {epoch}\n")
+        await store.run(epoch)
+        (entry,) = quarantine.entries()
+        ids.add(entry.id)
+        entry.location.unlink()
+    assert len(ids) == 2, "deleting the old entry would delete the new edit"
