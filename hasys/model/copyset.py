@@ -258,6 +258,11 @@ def _first_after_deletion(notes: Mapping[str, Notes | None], last: CopySet, firs
             f"spec.firstCopy names {first}, but only {_names(last.members)} had all changes when the group was "
             "deleted: change or remove that field"
         )
+    if modified and first not in modified:
+        raise Refused(
+            f"spec.firstCopy names {first}, but only the files on {_names(modified)} changed after the group was "
+            f"deleted: change that field, or use the older files with 'hasys failover --force --accept-loss'"
+        )
     return first
 
 

@@ -194,3 +194,11 @@ def test_who_was_given_the_group_by_the_disk_that_decides_stays_on_the_line() ->
     with pytest.raises(Refused, match="n2 did not write last"):
         alone(replace(SET, kept=True), Begin("b", "new"), "n2", 5)
     assert alone(replace(SET, kept=True), Begin("b", "new", won=True), "n2", 5).line == "old"
+
+
+def test_a_leftover_first_copy_does_not_override_the_only_replica_that_was_used_since_the_deletion() -> None:
+    unchanged = Notes("d", SET, released=True)
+    notes = {"n1": unchanged, "n2": replace(unchanged, modified=True)}
+    with pytest.raises(Refused, match="only the files on n2 changed"):
+        formed(notes, first="n1")
+    assert set(formed(notes, first="n2").members) == {"n2"}
