@@ -172,14 +172,14 @@ class Worker:
     # ------------------------------------------------------------ the copy
     def _set(self, settings: Settings) -> None:
         """The same again comes from each new agent."""
-        self._said = None
+        is_first, self._said = self._settings is None, None
         self._wanted = settings.directories
         if self._holding is not None:  # the next worker takes others
             self._holding.forest.shown(one.name for one in settings.directories)
             settings = replace(settings, directories=self._holding.settings.directories)
         self._settings = settings
         self._agent.repeat()
-        if self._holding is None:
+        if is_first:  # Otherwise the replica is held, or a retry is scheduled and will use these settings.
             self._hold()
         elif self._writing is not None:
             self._writing.configure(settings)

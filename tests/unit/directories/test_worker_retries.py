@@ -1,0 +1,17 @@
+"""A worker that cannot take its replica yet retries once a second, however often it is given its settings."""
+
+from unittest.mock import Mock
+
+from hasys.directories import talk, worker
+
+
+def test_repeated_settings_start_no_second_series_of_retries(tmp_path, monkeypatch):
+    """Two series would inspect the replica twice, the second time while it is already in use."""
+    for name in ("Loop", "Agent", "listening", "Mounts"):
+        monkeypatch.setattr(worker, name, Mock())
+    holding = Mock(side_effect=worker.Refused("mount its disk"))
+    monkeypatch.setattr(worker, "Holding", holding)
+    made = worker.Worker(tmp_path, "shop")
+    for _ in range(2):
+        made._heard(talk.Settings("c/shop", "shop", "n1", (), {}, "", "", "", ""))
+    assert [call.args[1] for call in made._loop.later.call_args_list].count(made._hold) == 1
