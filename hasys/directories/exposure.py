@@ -9,7 +9,8 @@ from __future__ import annotations
 import ctypes
 import os
 import stat
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from struct import pack
 
@@ -23,9 +24,9 @@ _READONLY, _NOSUID, _NODEV, _NOEXEC, _REMOUNT, _BIND = 1, 2, 4, 8, 32, 4096
 _DETACH, _NOFOLLOW = 2, 8
 _KEPT = {os.ST_NOSUID: _NOSUID, os.ST_NODEV: _NODEV, os.ST_NOEXEC: _NOEXEC}
 _SOURCE = "hasys"
-_OPEN_TREE, _MOUNT_SETATTR = 428, 442
+_OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
 """Numbers of the calls, on every machine."""
-_HERE, _EMPTY_PATH, _CLONE = -100, 0x1000, 1
+_HERE, _EMPTY_PATH, _CLONE, _FROM_DESCRIPTOR = -100, 0x1000, 1, 4
 
 
 def show(path: str, hidden: bool) -> None:
@@ -33,8 +34,9 @@ def show(path: str, hidden: bool) -> None:
     if is_shown(path, hidden):
         return
     if _ours(path) is None:
-        _mount(path, path, "", _BIND, "")
-        _protect(path)
+        # Other mount namespaces receive a new mount but no remount, so it must be read-only before it is attached.
+        with _clone(path, readonly=True) as tree:
+            _call("syscall", _MOVE_MOUNT, tree, b"", _HERE, os.fsencode(path), _FROM_DESCRIPTOR)
     if hidden:
         _mount(_SOURCE, path, "tmpfs", _READONLY | _NOSUID | _NODEV | _NOEXEC, "size=4k,mode=755")
 
@@ -77,15 +79,23 @@ def take(path: str) -> tuple[int, int]:
     if view is None:
         return seen, life.mount_number(seen)
     try:
-        tree = _call("syscall", _OPEN_TREE, _HERE, os.fsencode(path), _CLONE | os.O_CLOEXEC)
-        try:
-            writable = pack("=4Q", 0, _READONLY, 0, 0)  # struct mount_attr: what is cleared stands second
-            _call("syscall", _MOUNT_SETATTR, tree, b"", _EMPTY_PATH, writable, ctypes.c_size_t(len(writable)))
+        with _clone(path, readonly=False) as tree:
             return os.open(".", flags, dir_fd=tree), life.mount_below(seen, view.parent)
-        finally:
-            os.close(tree)
     finally:
         os.close(seen)
+
+
+@contextmanager
+def _clone(path: str, *, readonly: bool) -> Iterator[int]:
+    """Yield the descriptor of a bind mount of the path that is not attached anywhere."""
+    tree = _call("syscall", _OPEN_TREE, _HERE, os.fsencode(path), _CLONE | os.O_CLOEXEC)
+    try:
+        to_set, to_clear = (_READONLY, 0) if readonly else (0, _READONLY)
+        attributes = pack("=4Q", to_set, to_clear, 0, 0)  # struct mount_attr
+        _call("syscall", _MOUNT_SETATTR, tree, b"", _EMPTY_PATH, attributes, ctypes.c_size_t(len(attributes)))
+        yield tree
+    finally:
+        os.close(tree)
 
 
 def uncover(path: str, gently: bool = False, keep: bool = False) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 import threading
 import time
 from contextlib import suppress
@@ -155,3 +156,21 @@ def test_only_what_hasys_mounted_is_taken_away(tmp_path: Path, hidden: bool) -> 
     (tmp_path / "new").write_bytes(b"x")
     subprocess.run(["umount", path], check=True)
     assert not os.path.ismount(path)
+
+
+_WITH_PRIVATE_MOUNTS = """
+import subprocess, sys
+from hasys.directories import exposure
+write = ["unshare", "--mount", "--propagation", "slave", "sh", "-c", "echo; read _; echo x >$0/file", sys.argv[1]]
+with subprocess.Popen(write, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as service:
+    service.stdout.readline()
+    exposure.show(sys.argv[1], hidden=False)
+"""
+
+
+def test_the_view_is_read_only_for_a_service_that_already_has_its_own_mount_namespace(tmp_path: Path) -> None:
+    """A systemd unit with PrivateTmp that starts before hasys has such a namespace."""
+    shared = 'mount --make-rshared / && exec "$@"'
+    command = ["unshare", "--mount", "sh", "-c", shared, "sh", sys.executable, "-c", _WITH_PRIVATE_MOUNTS, tmp_path]
+    assert "Read-only file system" in subprocess.run(command, capture_output=True, text=True, check=True).stderr
+    assert list(tmp_path.iterdir()) == []
