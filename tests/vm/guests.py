@@ -87,8 +87,8 @@ def missing() -> str:
         return "guests need root (a network namespace, taps)"
     if not shutil.which("qemu-system-x86_64"):
         return "QEMU is missing: apt-get install --no-install-recommends qemu-system-x86 mmdebstrap"
-    if ROOT.is_relative_to("/tmp"):
-        return f"guests have a /tmp of their own, and would not see {ROOT}: clone it elsewhere"
+    if own := next((path for path in ("/tmp", "/var") if ROOT.is_relative_to(path)), None):
+        return f"guests have a {own} of their own, and would not see {ROOT}: clone it elsewhere"
     if lack := [program for program in gating.TOOLS if not shutil.which(program)]:
         return f"{lack[0]} is missing: apt-get install {' '.join(gating.TOOLS)}"
     if not (shutil.which("mmdebstrap") or (BUILT / "contents").exists()):
