@@ -187,8 +187,8 @@ class Transport:
         if not blank and not hello.blank and history != hello.history:
             self._call.other(hello.name, hello)
             raise links.BadPeer(
-                f"{hello.name} and this member have logs of different histories: one of them is from before a restore;"
-                " stop it and remove its data folder"
+                f"{hello.name} and this member have logs of different histories: if another site has taken over, see"
+                " 'hasys site yield'; if one of them is from before a restore, stop it and move its data directory away"
             )
 
     def _note_restart(self, peer: Peer, process: int) -> None:
