@@ -149,7 +149,7 @@ def test_a_restart_of_the_service_of_the_standby_moves_nothing(act: Act) -> None
     act.assert_unmoved(struck)
 
 
-@pytest.mark.deep
+@pytest.mark.long  # The next agent has five seconds to load, which is too little beside two other labs.
 def test_an_agent_that_hangs_is_killed_and_replaced_before_the_guard_loses_patience(act: Act) -> None:
     before, struck = restarts(act, "agent"), time.monotonic()
     act.stage.machine(act.active).freeze("agent")
