@@ -48,6 +48,8 @@ class DuplicateCheck:
         self._ledger, self._keeper, self._prober, self._peers = ledger, keeper, prober, peers
         self._last_seen: dict[Claim, float] = {}
         self._probing = False
+        self._planned: set[str] = set()
+        """The groups whose addresses were known at the last probe. After a boot the agent has yet to name them."""
         self._own_address_probed = False
         self._leader_heard = False
         self._may_be_clone = True
@@ -69,6 +71,8 @@ class DuplicateCheck:
         else:
             self._last_seen.clear()
         self._probing = bool(waiting)
+        self._keeper.unprobed = frozenset(waiting.keys() - self._planned)
+        self._planned = waiting.keys() & self._ledger.book.plans.keys()
         unique = answers_are_due and not any(claim.address in self._peers for claim in self._claims())
         if unique or not waiting or self._keeper.holdings():
             self._may_be_clone = False
@@ -92,8 +96,8 @@ class DuplicateCheck:
         interfaces = self._prober.interfaces_of(self._peers.keys())
         members = {Address(name, a) for own, name in interfaces.items() for a in (own, self._peers[own])}
         targets = virtual | members
-        # If a leader answers although no interface lists the own address (127.0.0.2), there is nothing to wait for.
-        self._own_address_probed = bool(members) or self._leader_heard
+        # An unanswered probe proves nothing until a grant has shown that the network carries packets.
+        self._own_address_probed = self._leader_heard
         answers = self._prober.exchange(targets)
         if self._probing:  # otherwise the answers were queued at some unknown time
             probed = {target.address for target in targets}

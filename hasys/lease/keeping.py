@@ -81,6 +81,7 @@ class Keeper:
         self.epochs = Epochs(node, restored.floors, restored.plans)
         self._held = found(restored, remaining or {}, self._tokens.kept, taken)
         self.seats = Seats()
+        self.unprobed: frozenset[str] = frozenset()  # Another machine may hold their addresses.
         self.contested: frozenset[str] = frozenset()  # may run on a clone of this node: only an operator starts them
 
     # ------------------------------------------------------------------ time
@@ -359,7 +360,7 @@ class Keeper:
         until = self.ballots.until(group) if self.by(Right.TOKEN, By.LOCK) else now + self.ttl
         if self.busy(group) or plan is None or plan.epoch < self._tokens.kept[group] or until - self.budget <= now:
             return []
-        if group in self.contested:
+        if group in self.contested or group in self.unprobed:
             return []
         self._held[group] = Held(plan.epoch, plan.version, until)
         return self._permit(group, now)

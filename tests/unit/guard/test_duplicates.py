@@ -128,3 +128,26 @@ def test_a_node_whose_own_address_cannot_be_probed_accepts_grants(monkeypatch: p
     node = Booted()
     node.advance(1.0, web=(PLAN.epoch, PLAN.version))
     assert node.serves
+
+
+@proves("S1a")
+def test_a_clone_whose_link_comes_up_late_confirms_no_grant() -> None:
+    node = Booted()  # The address is configured, but the link carries nothing yet.
+    node.prober.answered = (OWN,)
+    node.advance(WAIT, web=(PLAN.epoch, PLAN.version))
+    assert not node.serves
+    assert node.network.sent[-1].confirmed is None
+
+
+@proves("S1a")
+def test_a_group_that_is_planned_late_waits_for_the_probe_of_its_address(monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr("hasys.guard.core.Guard.plan", lambda self, plan: "pending")
+        node = Booted(IP.address)
+    node.silence(WAIT)
+    node.guard.plan(PLAN)
+    node.silence(WAIT)
+    assert not node.serves
+    node.prober.answered = ()
+    node.silence(WAIT)
+    assert node.serves
