@@ -95,10 +95,17 @@ def first(plan: Plan) -> None:
         never = volume.disk == peer.disk == _NEVER_WRITTEN and peer.role == "Secondary"
         machine.run("drbdadm", "primary", *(["--force"] if never else []), plan.name)
     found = machine.contents(plan.device)
-    if found not in MAKE:  # nothing, or the beginning of a file system that was interrupted
+    formatting = machine.CONFIG / f"{plan.name}.formatting"
+    if found != plan.fs:
+        if found and not formatting.exists():  # It may be a damaged file system that can be repaired.
+            step_back(plan)
+            raise Refused(
+                f"{plan.device} contains {found}, not {plan.fs}: repair it, or erase it with "
+                f"'hasys volume remove {plan.name} --erase {plan.name}'"
+            )
+        replace_file(formatting, b"", PUBLIC)
         machine.run(*MAKE[plan.fs], plan.device, limit=LONG)
-    elif found != plan.fs:
-        raise Refused(f"{plan.device} has the file system {found}, not {plan.fs}")
+    formatting.unlink(missing_ok=True)
     step_back(plan)
 
 

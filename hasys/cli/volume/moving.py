@@ -59,6 +59,10 @@ def filled(point: Path, folder: str) -> bool:
     there = [path for path in point.iterdir() if path.name not in (BEGUN, _OF_EXT4)]
     if there and not begun.exists():
         return False
+    for path in point.rglob("*"):
+        name = path.relative_to(point)
+        if path != begun and not path.is_dir() and not os.path.lexists(Path(folder, name)):
+            raise Refused(f"{name} is on the volume but not in {folder}: move it back or delete it, and try again")
     begun.touch()
     sync_names(point)
     for path in there:

@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import click
@@ -272,3 +273,40 @@ def test_a_copy_onto_a_new_volume_that_was_interrupted_begins_anew_and_files_in_
 def test_a_folder_that_is_a_disk_of_its_own_has_no_place_for_a_volume() -> None:
     with pytest.raises(Refused, match=r"/proc is a disk of its own \(proc\)"):
         moving.used("/proc")
+
+
+def test_an_interrupted_copy_is_not_cleared_when_files_exist_only_on_the_volume(tmp_path: Path) -> None:
+    """The user has finished the copy with mv, which leaves the hidden marker behind."""
+    (tmp_path / moving.BEGUN).touch()
+    (tmp_path / "rows").write_text("the only copy")
+    with pytest.raises(Refused, match="rows is on the volume but not in"):
+        moving.filled(tmp_path, str(tmp_path / "emptied"))
+    assert (tmp_path / "rows").exists()
+
+
+@pytest.mark.parametrize("contents", ["data", "ext3", "crypto_LUKS"])
+def test_a_volume_is_formatted_only_if_it_is_empty_or_its_formatting_was_interrupted(
+    contents: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    found, formats = [contents], []
+
+    def mkfs(*argv: str, limit: float) -> None:
+        formats.append(argv[0])
+        found[0] = contents
+        if len(formats) == 1:
+            raise KeyboardInterrupt
+
+    volume = SimpleNamespace(peers=[SimpleNamespace(disk="UpToDate")], disk="UpToDate", primary=True)
+    monkeypatch.setattr(making, "_together", lambda _: volume)
+    monkeypatch.setattr(making, "step_back", lambda _: None)
+    monkeypatch.setattr(machine, "CONFIG", tmp_path)
+    monkeypatch.setattr(machine, "contents", lambda _: found[0])
+    monkeypatch.setattr(machine, "run", mkfs)
+    with pytest.raises(Refused, match=f"contains {contents}"):
+        making.first(PLAN)
+    assert formats == []
+    found[0] = ""
+    with pytest.raises(KeyboardInterrupt):
+        making.first(PLAN)
+    making.first(PLAN)
+    assert (formats, list(tmp_path.iterdir())) == (["mkfs.ext4"] * 2, [])
