@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 import pytest
+import yaml
 
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
@@ -192,3 +193,20 @@ def test_stopping_k3s_ends_its_pods_and_unmounts_only_their_mounts(
         "umount /var/lib/kubelet/pods/1/volumes/a",
         "umount /run/k3s/containerd/1/rootfs",
     ]
+
+
+def test_oracle_does_not_abort_a_running_instance(programs: StandIns) -> None:
+    programs.add("lsnrctl")
+    programs.add("pgrep")
+    programs.add("sqlplus", "grep -qx 'startup force' || { echo ORA-01081; exit 1; }")
+    assert programs.script("oracle", "start.sh").returncode == 1
+
+
+@pytest.mark.parametrize("module", ["oracle", "tibero", "altibase"])
+@pytest.mark.parametrize("is_running", [True, False])
+def test_the_files_of_a_running_database_are_not_copied_to_a_new_volume(
+    programs: StandIns, module: str, is_running: bool
+) -> None:
+    programs.add("pgrep", f"exit {0 if is_running else 1}")
+    (step,) = yaml.safe_load((LIBRARY / module / "module.yaml").read_text("utf-8"))["prepare"]
+    assert bool(programs.run(*step["run"]).returncode) == is_running

@@ -38,3 +38,7 @@ parameters:
 needs:
   - test: [test, -d, <home>]
     else: the program is not installed there
+  - test: [pgrep, --version]
+    else: "pgrep is missing: install procps"
+prepare:
+  - run: [sh, -c, '! pgrep -f "^$0/bin/altibase( |\$)" || { echo "shut the database down first"; exit 1; }', <home>]

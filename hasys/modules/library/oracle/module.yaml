@@ -38,3 +38,7 @@ parameters:
 needs:
   - test: [test, -d, <home>]
     else: the program is not installed there
+  - test: [pgrep, --version]
+    else: "pgrep is missing: install procps"
+prepare:
+  - run: [sh, -c, '! pgrep -f "^(ora|xe|db)_pmon_$0 *\$" || { echo "shut the database down first"; exit 1; }', <sid>]

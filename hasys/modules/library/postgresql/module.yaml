@@ -54,7 +54,7 @@ needs:
     when: {data: "directory,volume,disk"}
 prepare:
   # a boot leaves it alone, and clients find it at the address
-  - run: [sh, -c, 'cd "/etc/postgresql/$0" && sed -i s/^auto/manual/ start.conf && echo "listen_addresses = ''*''" >conf.d/clients.conf && { grep -qF " $1 " pg_hba.conf || echo "hostssl all all $1 scram-sha-256" >>pg_hba.conf; } && systemctl daemon-reload', <cluster>, <clients>]
+  - run: [sh, -c, 'cd "/etc/postgresql/$0" && sed -i s/^auto/manual/ start.conf && echo "listen_addresses = ''*''" >conf.d/hasys-clients.conf && { grep -qF " $1 " pg_hba.conf || echo "hostssl all all $1 scram-sha-256" >>pg_hba.conf; } && systemctl daemon-reload', <cluster>, <clients>]
     when: {data: "directory,volume,disk"}
   - run: [systemctl, stop, <unit>]
     when: {data: "directory,volume,disk"}

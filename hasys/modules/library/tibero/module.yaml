@@ -40,3 +40,5 @@ needs:
     else: the program is not installed there
   - test: [pgrep, --version]
     else: "pgrep is missing: install procps"
+prepare:
+  - run: [sh, -c, '! pgrep -f "^([^ ]*/)?tbsvr[^ ]* .*-SVR_SID $0( |\$)" || { echo "shut the database down first"; exit 1; }', <sid>]
