@@ -266,6 +266,9 @@ class CopiesHere:
         """The group is not served here: its copies follow, and those that nobody wants any more end."""
         found = self._around.cache.groups.get(group)
         here = found is not None and any(node.name == self._around.node for node in found.spec.nodes)
+        is_deleted = found is not None and found.metadata.HasField("deleting")
+        if found is not None and here and is_deleted and found.status.assignment.node not in ("", self._around.node):
+            return  # The primary needs its standby until the applications have stopped.
         wanted = [
             resource
             for resource in self._around.cache.resources(group).values()

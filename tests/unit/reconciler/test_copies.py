@@ -191,3 +191,16 @@ async def test_a_primary_whose_disk_hangs_has_failed_until_the_disk_writes_again
             await anyio.sleep(1)
             assert w.cluster.said("db")[-1] == state
         assert w.take_log()[-1] == "db leads"
+
+
+async def test_a_standby_follows_until_its_deleted_group_has_stopped(tmp_path):
+    """Applications may commit while they shut down."""
+    async with world(tmp_path) as w:
+        w.put(node("n2"), assigned("n2"), database())
+        await anyio.sleep(1)
+        for holder, version in (("n2", 2), ("", 3)):
+            going = assigned(holder, version=version)
+            going.metadata.deleting.GetCurrentTime()
+            w.put(going, deleting(database()))
+            await anyio.sleep(1)
+            assert ("stop db" in w.take_log()) == (not holder)
