@@ -30,7 +30,8 @@ def keep_password(host: object, password: str) -> Path:
     file = Path.home() / ".pgpass"
     mine = str(host).replace(":", "\\:") + ":*:*:postgres:"
     known = file.read_text("utf-8").splitlines() if file.exists() else []
-    others = [line for line in known if not line.startswith(mine)]
+    # An earlier password may still open another database at that address, or a backup of it.
+    others = [f"# {line}" if line.startswith(mine) else line for line in known]
     replace_file(file, "\n".join([f"{mine}{password}", *others, ""]).encode())
     return file
 

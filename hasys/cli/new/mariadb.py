@@ -83,7 +83,8 @@ def make(name: str, group: str, virtual: VirtualAddress, file: Path, elsewhere: 
     fill(folder, "*" if places.far else str(virtual.ip), password)
     write_new(file, manifest(file, found, folder, places), PUBLIC)
     login = Path.home() / f".my.{found.group}.cnf"
-    replace_file(login, f"[client]\nhost = {virtual.ip}\nuser = admin\npassword = {password}\n".encode())
+    earlier = b"".join(b"# " + line for line in login.read_bytes().splitlines(keepends=True)) if login.exists() else b""
+    replace_file(login, f"[client]\nhost = {virtual.ip}\nuser = admin\npassword = {password}\n".encode() + earlier)
     click.echo(
         f"{folder}: MariaDB with an empty database; {file}: its address and its server, for the group {found.group}"
     )

@@ -61,7 +61,9 @@ def test_the_password_is_where_psql_looks_and_the_users_own_lines_stay(
     (tmp_path / ".pgpass").write_text("elsewhere:*:*:me:mine\n")
     for password in ("first", "second"):
         file = common.keep_password("fd00::9", password)
-    assert file.read_text() == "fd00\\:\\:9:*:*:postgres:second\nelsewhere:*:*:me:mine\n"
+    assert (
+        file.read_text() == "fd00\\:\\:9:*:*:postgres:second\n# fd00\\:\\:9:*:*:postgres:first\nelsewhere:*:*:me:mine\n"
+    )
     assert file.stat().st_mode & 0o777 == 0o600
 
 
