@@ -9,14 +9,16 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
 from hasys.config import NodeConfig
 from hasys.guard import fields, protocol
-from hasys.model.farms import farm_of
+from hasys.model.farms import farm_of, is_seat
+from hasys.store.machine import Machine
 from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger("hasys.store")
 
@@ -28,8 +30,8 @@ GUARD_TIMEOUT = 0.5
 class LocalGroups:
     """Queries the guard of this node on behalf of the status service."""
 
-    def __init__(self, config: NodeConfig) -> None:
-        self._config = config
+    def __init__(self, config: NodeConfig, machine: Machine) -> None:
+        self._config, self._machine = config, machine
         self._lock = asyncio.Lock()
         self._queried = -math.inf
         self._held: Mapping[str, bool] | None = None
@@ -44,6 +46,10 @@ class LocalGroups:
             if group.name in held:
                 group.held_by, group.forced = self._config.name, held[group.name]
 
+    def _has_balancer(self, farm: str) -> bool:
+        members = self._machine.members_of(farm).values()
+        return any(one.virtual_ip.spec.way_in == pb.Balancer for one in members)
+
     async def _held_groups(self) -> Mapping[str, bool] | None:
         if not self._config.me.runs_groups:
             return {}
@@ -51,7 +57,7 @@ class LocalGroups:
             clock = asyncio.get_running_loop().time
             if clock() - self._queried >= CACHE_SECONDS:
                 try:
-                    self._held = held_groups(await _guard_status(self._config.guard_socket))
+                    self._held = held_groups(await _guard_status(self._config.guard_socket), self._has_balancer)
                 except (OSError, ValueError, KeyError, fields.BadMessage) as error:
                     log.debug("cannot query the guard for the status: %r", error)
                     self._held = None
@@ -70,9 +76,16 @@ async def _guard_status(socket: Path) -> dict[str, Any]:
             writer.close()
 
 
-def held_groups(guard_status: Mapping[str, Any]) -> dict[str, bool]:
-    """Return the groups that the guard permits, each with whether an operator forced it. A farm counts as held if its
-    instance on this node is."""
+def held_groups(guard_status: Mapping[str, Any], has_balancer: Callable[[str], bool]) -> dict[str, bool]:
+    """Return the groups that the guard permits, each with whether an operator forced it.
+
+    A farm counts only if its instance on this node serves and clients can reach it: by a relay on this node, or by an
+    external load balancer.
+    """
     forced = {farm_of(one["group"]) for one in guard_status.get("oaths", ()) if not one.get("byPolicy")}
-    permitted = {farm_of(one["group"]) for one in guard_status["groups"] if one["permitted"]}
-    return {name: name in forced for name in permitted}
+    permitted = [one for one in guard_status["groups"] if one["permitted"]]
+    whole = {one["group"] for one in permitted if not is_seat(one["group"])}
+    farms = {farm_of(one["group"]) for one in guard_status["groups"] if is_seat(one["group"])}
+    serving = {farm_of(one["group"]) for one in permitted if one.get("serving")}
+    reachable = {farm for farm in serving if farm in whole or has_balancer(farm)}
+    return {name: name in forced for name in (whole - farms) | reachable}

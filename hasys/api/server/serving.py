@@ -78,7 +78,7 @@ class ApiServer:
         self._forwarder = Forwarder(config, engine)
         writer = Writer(engine, config.name)
         streams = Streams()
-        self._status = StatusService(machine, status_source, streams, LocalGroups(config).add_to)
+        self._status = StatusService(machine, status_source, streams, LocalGroups(config, machine).add_to)
         figures = figures or Figures(lambda: 0.0)
         self._neighbourhoods = Neighbourhoods(machine)
         resources = Resources(

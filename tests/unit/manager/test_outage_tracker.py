@@ -224,9 +224,19 @@ def test_the_page_shows_a_group_that_any_member_runs_without_a_majority() -> Non
 
 
 def test_a_member_reports_the_groups_that_its_guard_permits() -> None:
-    groups = [{"group": name, "permitted": name != "fenced"} for name in ("web", "db", "farm@n1", "fenced")]
+    groups = [{"group": name, "permitted": name != "fenced"} for name in ("web", "db", "fenced")]
     oaths = [{"group": "web", "byPolicy": False}, {"group": "db", "byPolicy": True}]
-    assert held_groups({"groups": groups, "oaths": oaths}) == {"web": True, "db": False, "farm": False}
+    assert held_groups({"groups": groups, "oaths": oaths}, lambda _: False) == {"web": True, "db": False}
+
+
+@pytest.mark.parametrize(
+    ("serving", "relay", "balancer", "is_held"),
+    [(True, True, False, True), (True, False, True, True), (True, False, False, False), (False, True, True, False)],
+    ids=["relay here", "external balancer", "the relay has died", "the application has failed"],
+)
+def test_a_member_reports_a_farm_only_if_it_serves_clients(serving, relay, balancer, is_held) -> None:
+    groups = [{"group": "farm@n1", "permitted": True, "serving": serving}, {"group": "farm", "permitted": relay}]
+    assert ("farm" in held_groups({"groups": groups}, lambda _: balancer)) == is_held
 
 
 @pytest.mark.parametrize("gap", ["no status", "manager restart"])
