@@ -8,10 +8,24 @@ from __future__ import annotations
 import pytest
 
 OVERLOAD = "tests/matrix/test_conditions.py::test_row_23_a_saturated_active_keeps_its_role"
-EXCLUSIVE = (OVERLOAD, "tests/lab/test_failover_processes.py::test_a_killed_guard_moves_nothing")
-"""``make test`` runs these last, with nothing beside them. The first overloads the whole machine. The second holds only
-on a machine that is not overloaded: a new guard needs up to half of the lease to load, and twice that on a processor
-whose other hardware thread is busy."""
+EXCLUSIVE = (
+    OVERLOAD,
+    # A new guard must start within the lease. It needs up to half of the lease to load, and twice that on a processor
+    # whose other hardware thread is busy.
+    "tests/lab/test_failover_processes.py::test_a_killed_guard_moves_nothing",
+    "tests/lab/test_guard_process.py::test_a_guard_that_is_killed_and_restarted_loses_no_probe_and_no_process",
+    "tests/lab/test_agent_guard.py::test_a_guard_that_is_killed_and_restarted_finds_the_agent_again",
+    # An upper bound on elapsed time is part of what these tests prove.
+    "tests/lab/test_agent_process.py::test_the_old_node_of_a_switchover_releases_an_address_in_milliseconds",
+    "tests/lab/test_agent_process.py::test_the_new_node_of_a_switchover_has_the_address_in_place_before_the_permit",
+    "tests/lab/test_guard_process.py::test_a_lease_that_ends_fences_everything_before_its_end",
+    "tests/lab/test_guard_process.py::test_a_revoked_group_is_fenced_agent_first_and_its_release_is_told",
+    "tests/lab/test_guard_gate.py::test_a_flushed_gate_is_closed_again_at_once",
+    "tests/directories/test_disks.py::test_a_copy_whose_disk_stands_still_costs_a_pause_of_two_seconds",
+    "tests/directories/test_views.py::test_a_copy_that_others_could_write_to_is_compared_as_a_whole",
+)
+"""``make test`` runs these last, with nothing beside them. The first overloads the whole machine. The others hold only
+on a machine that is not overloaded."""
 
 SMOKE = {
     "etcd as the store": ("tests/lab/test_etcd.py::test_power_loss_of_the_active_moves_the_group[that follows]",),

@@ -13,6 +13,9 @@ LIMIT = 60.0
 PATIENT = replace(PROFILES["default"], ttl=3.0, leader_fallback=1.2, election_min=1.3, election_max=1.5)
 """For engines once one leads: that this process waits for a processor for a second then causes no election. How long
 elections take is measured in virtual time, in tests/sim."""
+STEADY = replace(PATIENT, ttl=20.0, leader_fallback=10.0, election_min=10.1, election_max=10.3)
+"""For Raft tests that assume one leader: a process or disk stall of less than ten seconds causes no election. A leader
+that stops is still replaced immediately, because its connections close."""
 
 
 async def until(condition: Callable[[], bool], standing: Callable[[], object]) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import cast
 
@@ -13,6 +12,7 @@ import pytest
 
 from hasys.api.client import Client
 from hasys.model.errors import TimedOut, Unavailable, Unknown
+from tests import waiting
 from tests.chaos import linearize
 from tests.chaos.checker import check
 from tests.chaos.cluster import NAMES, Cluster
@@ -135,16 +135,17 @@ def test_a_change_that_its_client_gave_up_waiting_for_may_have_happened() -> Non
 
 
 def recorded(*, late: bool) -> Recorder:
-    """Two clients at two servers for a while."""
+    """Record 200 operations of two clients at two servers."""
 
     async def work() -> Recorder:
         state = {"r": (INITIAL, 1)}
         servers = {"n1": Replica(state, late=False), "n2": Replica(state, late=late)}
         recorder = Recorder(cast(dict[str, Register], servers), ["r"], random.Random(3))
-        with suppress(TimeoutError):
-            async with asyncio.timeout(0.5), asyncio.TaskGroup() as group:
-                for client in ("c1", "c2"):
-                    group.create_task(recorder.work(client))
+        async with asyncio.TaskGroup() as group:
+            clients = [group.create_task(recorder.work(client)) for client in ("c1", "c2")]
+            await waiting.until(lambda: len(recorder.history) >= 200, lambda: recorder.outcomes)
+            for task in clients:
+                task.cancel()
         return recorder
 
     return asyncio.run(work())

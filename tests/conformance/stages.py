@@ -144,6 +144,11 @@ class RaftStage:
         await leading(self)
         for engine in self._engines.values():
             engine.set_timing(waiting.PATIENT)
+        # A member that was slow to start joins as a non-voter, and no other leader can be elected until it votes.
+        await until(self, lambda: all(engine.status().role != "NonVoting" for engine in self._engines.values()))
+        await leading(self)
+        for engine in self._engines.values():
+            engine.set_timing(waiting.STEADY)
 
     def _start(self, name: str) -> None:
         machine, config = Machine(), self._configs[name]
@@ -154,6 +159,7 @@ class RaftStage:
         stays = (await leading(self)).name
         for name in [n for n in self.seats if n != stays]:
             await self.seats.pop(name).stop()
+        self._engines[stays].set_timing(waiting.PATIENT)  # It steps down after leader_fallback.
 
     async def another_leader(self) -> None:
         await self.seats.pop((await leading(self)).name).stop()

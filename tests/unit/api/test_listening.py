@@ -11,6 +11,7 @@ import pytest
 
 from hasys.api.server import serving
 from hasys.model.errors import Refused
+from tests import waiting
 from tests.unit.api.cluster import running
 
 pytestmark = pytest.mark.anyio
@@ -57,7 +58,7 @@ async def test_the_server_ends_every_stream_when_it_stops(tmp_path: Path) -> Non
         stream = client.watch(["Node"])
         await anext(stream)
         pending = asyncio.ensure_future(anext(stream))
-        await asyncio.wait_for(cluster.members["n1"].stop(), timeout=3.0)
+        await asyncio.wait_for(cluster.members["n1"].stop(), timeout=waiting.LIMIT)
         assert cluster.members["n1"].task is None
         pending.cancel()
         await asyncio.gather(pending, return_exceptions=True)

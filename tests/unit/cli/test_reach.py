@@ -17,7 +17,14 @@ import pytest
 from hasys.api.client import Context, load_context
 from hasys.cli import pki
 from hasys.cli.reach import explain
+from tests import waiting
 from tests.unit.cli.conftest import Run
+
+
+@pytest.fixture(autouse=True)
+def long_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy machine a handshake can outlast the default timeout, and the server would then count as unreachable."""
+    monkeypatch.setattr("hasys.cli.reach._PATIENCE", waiting.LIMIT)
 
 
 @contextmanager
@@ -96,11 +103,11 @@ def test_a_port_without_tls_is_told_from_a_refusal(folders: Path) -> None:
 def test_many_silent_servers_cost_no_more_than_one(folders: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hasys.cli.reach._PATIENCE", 0.5)
     with ExitStack() as stack:
-        silent = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(6)]
+        silent = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(60)]
         servers = tuple(f"127.0.0.1:{one.getsockname()[1]}" for one in silent)
         begun = time.monotonic()
         assert explain(replace(load_context(folders / "client"), servers=servers)) == ""
-    assert time.monotonic() - begun < 2.5, "one after the other would take three seconds"
+    assert time.monotonic() - begun < 25, "sequential connections would take 30 seconds"
 
 
 def test_a_server_that_is_fine_is_no_cause(folders: Path) -> None:

@@ -18,7 +18,7 @@ import pytest
 
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import ConfigRefused, Refused, Unavailable
-from hasys.model.timing import PROFILES
+from hasys.model.timing import PROFILES, Timing
 from hasys.store.port import Engine
 from hasys.store.raft import proposals
 from hasys.store.raft.accepting import CannotListen, Listener
@@ -103,8 +103,19 @@ class Cluster:
     async def settle(self) -> None:
         """Return when one leads, and let it."""
         await self.until(lambda: self.leader() is not None)
+        self.set_timing(waiting.PATIENT)
+
+    def set_timing(self, timing: Timing) -> None:
+        """Apply the timing to every member, including its running election timer."""
         for running in self.running.values():
-            running.engine.set_timing(waiting.PATIENT)
+            running.engine.set_timing(timing)
+            if running.engine._core is not None:
+                running.engine._core.elections.restart_timer()
+
+    async def pin_leader(self) -> None:
+        """Wait for a leader, and prevent stalls of the test machine from deposing it."""
+        await self.until(lambda: self.leader() is not None)
+        self.set_timing(waiting.STEADY)
 
     async def wait_until_all_vote(self) -> None:
         """A member that was slow to start joins as a non-voter, and the cluster then does not survive a fault."""
@@ -125,6 +136,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
         cluster.start(name)
     await cluster.settle()
     await cluster.wait_until_all_vote()
+    await cluster.pin_leader()
     yield cluster
     await cluster.stop()
 
@@ -189,7 +201,8 @@ async def test_a_cluster_that_stopped_as_a_whole_comes_back_with_every_write(clu
     await cluster.stop()
     for name in NAMES:
         cluster.start(name)
-    again = await cluster.running["n2"].engine.propose(b"last", timeout=10)
+    await cluster.pin_leader()
+    again = await cluster.running["n2"].engine.propose(b"last", timeout=waiting.LIMIT)
     assert again.answer == b"101"
     assert sorted(cluster.running["n2"].machine.lines[:-1], key=int) == [b"%d" % i for i in range(100)]
 
@@ -211,7 +224,27 @@ async def test_what_others_have_is_applied_before_it_is_on_the_own_disk_and_one_
     await asyncio.wait_for(written, waiting.LIMIT)
 
 
-async def test_a_network_that_falls_silent_costs_no_election_and_no_write(cluster: Cluster) -> None:
+def exclude_stalls_from_loop_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Advance the loop's clock by at most 0.2 s per reading. Heartbeats cause more frequent readings than that."""
+    loop = asyncio.get_running_loop()
+    real_time = loop.time
+    previous = now = real_time()
+
+    def time() -> float:
+        nonlocal previous, now
+        current = real_time()
+        now += min(current - previous, 0.2)
+        previous = current
+        return now
+
+    monkeypatch.setattr(loop, "time", time)
+
+
+async def test_a_network_that_falls_silent_costs_no_election_and_no_write(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    exclude_stalls_from_loop_time(monkeypatch)
+    cluster.set_timing(waiting.PATIENT)  # The election timeout must be shorter than the test.
     for running in cluster.running.values():
         assert running.engine._transport is not None
         for peer in running.engine._transport.peers.values():

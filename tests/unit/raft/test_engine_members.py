@@ -86,6 +86,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Growing]:
         cluster.start(name)
     await cluster.settle()
     await cluster.wait_until_all_vote()
+    await cluster.pin_leader()
     yield cluster
     await cluster.stop()
 
@@ -183,6 +184,7 @@ async def test_reads_are_confirmed_by_the_leader_alone(cluster: Growing) -> None
 
 @pytest.mark.parametrize("trial", range(4))
 async def test_an_old_leader_with_megabytes_that_nobody_has_rejoins(cluster: Growing, trial: int) -> None:
+    cluster.set_timing(waiting.PATIENT)  # This test needs an election.
     old = cluster.leader() or ""
     engine = cluster.running[old].engine
     transport = engine._transport
@@ -190,8 +192,10 @@ async def test_an_old_leader_with_megabytes_that_nobody_has_rejoins(cluster: Gro
     send, transport.send = transport.send, lambda out: None  # type: ignore[method-assign]  # it is mute from now on
     tail = [asyncio.create_task(engine.propose(b"tail" * 16_384, timeout=20)) for _ in range(48)]
     await cluster.until(lambda: cluster.leader() not in (None, old))
+    await cluster.pin_leader()
     answers = [cluster.led().propose(b"%d" % i, timeout=waiting.LIMIT) for i in range(20 * (trial + 1))]
     last = max(a.index for a in await asyncio.gather(*answers))
+    cluster.set_timing(waiting.PATIENT)  # Unacknowledged entries are sent again after leader_fallback.
     transport.send = send  # type: ignore[method-assign]
     await cluster.until(lambda: engine.status().applied >= last)
     for task in tail:
