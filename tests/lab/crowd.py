@@ -54,7 +54,9 @@ def _comes_and_goes(number: int, address: tuple[str, int], end: float) -> None:
         began, node = time.monotonic(), ""
         try:
             with _connect(number, address) as connection:
-                node = connection.recv(64).decode().strip()
+                # A client that only listens would never learn that its node has lost power right after the handshake.
+                connection.sendall(b"who\n")
+                node = connection.recv(64).decode().partition("\n")[0]
         except OSError:
             pass
         _say(began, "new", node)
