@@ -62,7 +62,9 @@ class Agreement:
         return notes.newest(known)
 
     def _told_first(self, begin: Begin, then: Done, answer: Answer) -> None:
-        if answer.alone or answer.refused:
+        # The leader may have read the same decision in this replica's status, and then refuses the report as old.
+        is_newer = answer.copies is not None and answer.copies.generation > self.copies.generation
+        if answer.alone or (answer.refused and not is_newer):
             return self._answered_begin(begin, then, answer)
         return self.begin(answer.copies or self.copies, self._epoch, begin, then)
 
