@@ -42,7 +42,7 @@ def _with_start(episode: list[Period], events: Sequence[pb.Event]) -> list[Perio
         return episode
     reports = [_at(one) for one in events if one.reason in WELL and one.epoch == last.epoch]
     reported = next((at for at in reports if first.begin <= at <= last.end + REACH), None)
-    if reported is None:
+    if reported is None or _ran_until_moved(events, first.begin, reported):
         return [period for period in episode if not period.provisional]
     # A group that finishes starting without a majority is reported as running only when the majority is back. The
     # events of its resources arrive just as late, but they carry the true times.
@@ -54,6 +54,13 @@ def _with_start(episode: list[Period], events: Sequence[pb.Event]) -> list[Perio
         # The cluster started the group while the manager could not see it, so it may have worked all along.
         dated = [replace(one, state=State.UNKNOWN, cause=NOT_OBSERVED) if one.provisional else one for one in dated]
     return [period for period in (*dated, Period(started, reported, State.UP)) if period.begin < period.end]
+
+
+def _ran_until_moved(events: Sequence[pb.Event], begin: int, end: int) -> bool:
+    """Return whether the first thing that happened was a planned move that found the group's resources running."""
+    changes = ("MoveStarted", "FailoverStarted", "RestartOnNode", "GuardFenced", "ResourceStarted", "ResourceStopped")
+    reasons = [one.reason for one in events if one.reason in changes and begin <= _at(one) <= end]
+    return reasons[:2] == ["MoveStarted", "ResourceStopped"]
 
 
 def _with_takeovers(episode: list[Period], events: Sequence[pb.Event]) -> list[Period]:

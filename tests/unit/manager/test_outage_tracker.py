@@ -256,3 +256,16 @@ def test_a_second_loss_of_the_majority_keeps_the_first_outage() -> None:
     observer.run(2, with_majority(term=2, leased=False))
     observer.run(60, without_majority("n2"))
     assert observer.totals() == _about(362)
+
+
+def test_a_planned_move_right_after_a_gap_shows_that_the_group_ran_during_the_gap() -> None:
+    """The Active's store restarted, so no member could report the group."""
+    observer = Observer("safe")
+    observer.run(8, without_majority("n2", policy="safe"))
+    observer.run(10, with_majority(term=2, epoch=2, policy="safe"))
+    moved = [
+        event(3, "MoveStarted", 108, group="web", epoch=2),
+        event(4, "ResourceStopped", 108.1, group="web", epoch=1),
+        event(5, "GroupRunning", 109, group="web", epoch=2),
+    ]
+    assert observer.totals(moved) == _about(1)
