@@ -15,7 +15,7 @@ from hasys.lab import database
 from hasys.lab.cluster import group_of
 from hasys.lab.feed import Status
 from hasys.lab.machine import Machine
-from hasys.lab.shell import LabError, run
+from hasys.lab.shell import LabError, run, until
 from tests.lab import disks
 from tests.lab.lifecycle import client, fileserver
 from tests.lab.lifecycle.topologies import DR_NODE, Topology
@@ -260,10 +260,16 @@ class PostgreSQL(Workload):
             return set()
         control = (str(database.PROGRAMS / database.version() / "bin" / "pg_ctl"), "-D", str(export / "data"), "-s")
         self.as_postgres(machine, *control, "-l", str(export / "data" / "log.txt"), "-o", f"-k {export}/data", "start")
+        socket = ("-h", f"{export}/data", "-p", "55432")
+
+        def is_ready() -> bool:
+            with suppress(LabError):  # pg_ctl returns while the data of a standby still replays its WAL.
+                return bool(self.as_postgres(machine, "pg_isready", *socket))
+            return False
+
         try:
-            return {
-                *map(int, self.sql(machine, "select n from journal", "-h", f"{export}/data", "-p", "55432").split())
-            }
+            until(is_ready, 60, "the exported database to finish its recovery", every=0.2)
+            return {*map(int, self.sql(machine, "select n from journal", *socket).split())}
         finally:
             self.as_postgres(machine, *control, "-m", "immediate", "stop")
 
