@@ -120,12 +120,11 @@ def test_j4_an_older_copy_serves_only_when_an_operator_gives_up_what_it_lacks_an
         assert lost, "the claim is about commits that only the other copy has"
         lab.power_on(active)
         cluster.wait_ready()
-        until(
-            lambda: "given up" in cluster.hasys("get", "postgresqls", "-o", "yaml"), PROGRESS, "the old copy to say so"
-        )
-        data = f"/var/lib/postgresql/{VERSION}/main"
-        cluster.machine(active).run("mv", data, f"{data}.saved")
         cluster.wait_redundant("db", timeout=PROGRESS)
+        listed = cluster.on_node(
+            active, "quarantine", "list", "-o", "json", "--config", str(cluster.folder / active / "node.yaml")
+        )
+        assert f"it had commits that {standby} lacks" in listed.stdout, listed
 
 
 @proves("J4")

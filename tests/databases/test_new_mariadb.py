@@ -15,6 +15,7 @@ from hasys.api.schema.manifest import load
 from hasys.api.schema.validation import check_alone
 from hasys.cli.new import mariadb
 from hasys.cli.new.common import virtual_address
+from hasys.cli.new.sites import Places
 from hasys.cli.volume.asking import Found
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -34,10 +35,10 @@ def folder() -> Iterator[Path]:
 @proves("B4")
 @pytest.mark.skipif(not mariadb.SERVER.exists() or os.geteuid() != 0, reason="needs root and MariaDB: make databases")
 def test_b4_a_new_mariadb_starts_as_its_manifest_says_lets_its_user_in_and_stops(folder: Path) -> None:
-    address = virtual_address("192.0.2.120/24")
-    mariadb.fill(folder, virtual_address(f"{HOST}/24"), PASSWORD)
+    places = Places(virtual_address("192.0.2.120/24"))
+    mariadb.fill(folder, HOST, PASSWORD)
     volume = Found("data", "db", pb.ReplicatedVolumeSpec(mount_point=str(folder.parent)), ("n1", "n2"))
-    objects = load([("db.yaml", mariadb.manifest(Path("db.yaml"), volume, folder, address))]).objects
+    objects = load([("db.yaml", mariadb.manifest(Path("db.yaml"), volume, folder, places))]).objects
     assert [fault for obj in objects for fault in check_alone(obj)] == []
     assert [ref_of(obj).kind for obj in objects] == ["VirtualIP", "Database"]
     spec = objects[1].database.spec
