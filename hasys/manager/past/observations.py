@@ -14,6 +14,11 @@ from hasys.v1 import objects_pb2 as pb
 
 REACH = 10_000_000
 """A group's start and the status that shows it are at most this far apart while the manager is connected."""
+_CHANGES = frozenset({
+    "MoveStarted", "FailoverStarted", "RestartOnNode", "GuardFenced", "GroupPermitted", "StartFailed",
+    "ResourceStarted", "ResourceStopped", "ResourceFailed",
+})  # fmt: skip
+"""The events that show a change in what a group runs."""
 
 
 def reconcile(periods: Sequence[Period], events: Sequence[pb.Event]) -> list[Period]:
@@ -57,10 +62,9 @@ def _with_start(episode: list[Period], events: Sequence[pb.Event]) -> list[Perio
 
 
 def _ran_until_moved(events: Sequence[pb.Event], begin: int, end: int) -> bool:
-    """Return whether the first thing that happened was a planned move that found the group's resources running."""
-    changes = ("MoveStarted", "FailoverStarted", "RestartOnNode", "GuardFenced", "ResourceStarted", "ResourceStopped")
-    reasons = [one.reason for one in events if one.reason in changes and begin <= _at(one) <= end]
-    return reasons[:2] == ["MoveStarted", "ResourceStopped"]
+    """Return whether a gap too short for a reboot ended with a planned move that found the group running."""
+    reasons = [one.reason for one in events if one.reason in _CHANGES and begin <= _at(one) <= end]
+    return end - begin <= REACH and reasons[:2] == ["MoveStarted", "ResourceStopped"]
 
 
 def _with_takeovers(episode: list[Period], events: Sequence[pb.Event]) -> list[Period]:

@@ -269,3 +269,13 @@ def test_a_planned_move_right_after_a_gap_shows_that_the_group_ran_during_the_ga
         event(5, "GroupRunning", 109, group="web", epoch=2),
     ]
     assert observer.totals(moved) == _about(1)
+
+
+@pytest.mark.parametrize(("gap", "first"), [(6, "StartFailed"), (60, "MoveStarted")])
+def test_a_move_after_a_reboot_does_not_hide_the_outage(gap: int, first: str) -> None:
+    observer = Observer("safe")
+    observer.run(gap, without_majority("n2", policy="safe"))
+    observer.run(10, with_majority(term=2, epoch=2, policy="safe"))
+    reasons = [*dict.fromkeys((first, "MoveStarted")), "ResourceStopped", "GroupRunning"]
+    moved = [event(3 + n, reason, 100 + gap + n / 10, group="web", epoch=2) for n, reason in enumerate(reasons)]
+    assert observer.totals(moved) == _about(gap)
