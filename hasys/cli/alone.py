@@ -16,6 +16,7 @@ from typing import Any
 
 import click
 
+from hasys import failures
 from hasys.api.client import load_context
 from hasys.cli.context import context_path
 from hasys.cli.session import within
@@ -123,9 +124,13 @@ async def add_what_is_held_here(status: api.StatusResponse) -> None:
         except HasysError:
             continue
         held = {g["group"] for g in known["groups"] if g["permitted"]}
+        failed = held & failures.marked(socket.parent)
         for group in status.groups:
             oath = next((o for o in known["oaths"] if o["group"] == group.name), None)
-            if oath is not None:
+            if group.name in failed:
+                group.active, group.phase = node.name, "Failed"
+                group.reason = f"a resource has failed on {node.name}, and there is no majority to move the group"
+            elif oath is not None:
                 permitted = group.name in held
                 begun = "holds" if permitted else "begins to hold"
                 group.active, group.epoch = node.name, oath["epoch"]

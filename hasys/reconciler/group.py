@@ -48,6 +48,8 @@ log = logging.getLogger(__name__)
 
 PERMIT_AGAIN = 0.5
 """Seconds until the guard is asked again; normally it tells by itself."""
+RETRY_ALONE = 3.0
+"""Seconds without a leader after which the agent itself restarts a group whose replicated directory has failed."""
 BLOCKED_AGAIN = 0.1
 """Seconds until a release that was blocked is tried again."""
 
@@ -74,6 +76,9 @@ class GroupReconciler:
         """It is held, permitted and meant to run."""
         self._restarts = False
         """Every resource is stopped before any of them starts again."""
+        self._failed: bool | None = None
+        """Whether a resource has failed and the group has not come up since. None: this agent has not looked yet."""
+        self._retry_at: float | None = None
         self._write_back = self._new_write_back()
         self.serving = 0
         """Epoch under which everything has come up here, once; 0: not yet, or not here."""
@@ -83,8 +88,32 @@ class GroupReconciler:
         about(self.name, self._epoch)
         again = await self._reconcile()
         self.serving = self._epoch if self._came_up() else 0
+        self._mark_failure()
         await self._clients.welcome(self._epoch if self._runs else 0, self._units.values())
-        return again
+        return PERMIT_AGAIN if again is None and self._failed_directories() else again
+
+    def _mark_failure(self) -> None:
+        down = [unit for unit in self._units.values() if not unit.up]
+        failed = any(unit.given_up for unit in down) or bool(self._failed and (down or self._restarts))
+        if failed != self._failed:
+            self._failed = failed
+            self._shared.mark_failed(self.name, failed)
+
+    def _failed_directories(self) -> list[Unit]:
+        failed = (unit for unit in self._units.values() if unit.given_up and not unit.stopping)
+        return [unit for unit in failed if isinstance(unit.driver, ReplicatedDirectory)]
+
+    def _is_due_alone(self) -> bool:
+        """Return whether a directory has been failed for a while without a leader, which would order the retry."""
+        if self._shared.has_leader() or not self._failed_directories():
+            self._retry_at = None
+            return False
+        now = anyio.current_time()
+        self._retry_at = self._retry_at or now + RETRY_ALONE
+        if now < self._retry_at:
+            return False
+        self._retry_at = None
+        return True
 
     def _came_up(self) -> bool:
         """Once is enough: what fails afterwards is what monitors are for."""
@@ -265,14 +294,16 @@ class GroupReconciler:
         Only the resources that failed run again, unless one of them is a replicated directory that was mounted. Files
         that are open there stay broken, and any resource may have some, so then the whole group restarts.
         """
-        if wanted.attempt == self._attempt:
+        if wanted.attempt != self._attempt:
+            self._attempt, failed = wanted.attempt, []
+            for name, unit in self._units.items():
+                self._shared.reporter.again(ref_of(unit.resource))
+                if unit.given_up and not unit.stopping and wanted.retry_step in ("", name):
+                    failed.append(unit)
+        elif self._is_due_alone():
+            failed = self._failed_directories()
+        else:
             return
-        self._attempt = wanted.attempt
-        failed = []
-        for name, unit in self._units.items():
-            self._shared.reporter.again(ref_of(unit.resource))
-            if unit.given_up and not unit.stopping and wanted.retry_step in ("", name):
-                failed.append(unit)
         self._restarts |= any(isinstance(u.driver, ReplicatedDirectory) and u.driver.was_mounted for u in failed)
         for unit in failed:
             if self._restarts:

@@ -16,7 +16,7 @@ import anyio
 from anyio import to_thread
 from anyio.abc import TaskGroup
 
-from hasys import memory, procfs
+from hasys import failures, memory, procfs
 from hasys.api.client import Client, from_node_config
 from hasys.api.schema.kinds import Ref
 from hasys.cancelled import PartEnded, lasting
@@ -222,6 +222,8 @@ class Agent:
             guard=self.link,
             gates=gates,
             reporter=self.reporter,
+            has_leader=lambda: self.link.led_for() > 0,
+            mark_failed=partial(failures.mark, config.run_dir),
             leftovers=Leftovers(
                 self.addresses,
                 base,

@@ -34,3 +34,6 @@ class Shared:
     wake: Callable[[str], None]
     begins: Callable[[str], None] = lambda group: None
     """A group begins on this node."""
+    has_leader: Callable[[], bool] = lambda: True
+    mark_failed: Callable[[str, bool], None] = lambda group, failed: None
+    """Tells the status of this node whether a group that it holds has failed; see :mod:`hasys.failures`."""

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from hasys import failures
 from hasys.config import NodeConfig
 from hasys.guard import fields, protocol
 from hasys.model.farms import farm_of, is_seat
@@ -57,7 +58,8 @@ class LocalGroups:
             clock = asyncio.get_running_loop().time
             if clock() - self._queried >= CACHE_SECONDS:
                 try:
-                    self._held = held_groups(await _guard_status(self._config.guard_socket), self._has_balancer)
+                    held = held_groups(await _guard_status(self._config.guard_socket), self._has_balancer)
+                    self._held = {name: held[name] for name in held.keys() - failures.marked(self._config.run_dir)}
                 except (OSError, ValueError, KeyError, fields.BadMessage) as error:
                     log.debug("cannot query the guard for the status: %r", error)
                     self._held = None
