@@ -11,8 +11,8 @@ import errno
 import logging
 import os
 import re
+import secrets
 import shutil
-import time
 from pathlib import Path
 
 from hasys.files import sync_names
@@ -50,7 +50,7 @@ def restore(data: Path) -> None:
                 _move(path, data / path.name)
             except OSError as error:
                 log.warning("the server logs stay in %s: %s", path, error)
-                saved.rename(saved.with_name(f"{saved.name}.{time.time():.0f}"))
+                saved.rename(saved.with_name(f"{saved.name}.{secrets.token_hex(4)}"))
                 return
     shutil.rmtree(saved)
 
