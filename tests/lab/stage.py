@@ -35,8 +35,9 @@ UNFELT = 0.1
 """Seconds: what must not be felt may cost no more than this, the probe's own pauses aside."""
 
 _SERVE = f"python3 -m http.server {PORT} --directory /proc/sys/kernel/random"
-WEB_SERVER = ("sh", "-c", f"test ! -e /run/broken && exec {_SERVE}")
-"""Dies at once on a machine where /run/broken exists."""
+WEB_SERVER = ("sh", "-c", f"chrt --fifo --pid 1 $$ 2>/dev/null; test ! -e /run/broken && exec {_SERVE}")
+"""Dies at once on a machine where /run/broken exists. It has real-time priority, because a probe would count the time
+for which it waits for a processor as an outage."""
 
 MANIFEST = (
     group_manifest(GROUP)
