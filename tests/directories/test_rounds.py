@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -53,7 +54,13 @@ def caught_up(s: Stage) -> None:
     n1, *_, far = s.nodes
     flush(n1.path)
     until(lambda: standing(s).until > 0, "the copy has a whole state", *s.nodes)
-    until(lambda: tree(n1.path) == tree(far.path), "the copy is the same", *s.nodes)
+
+    def is_equal() -> bool:
+        with suppress(FileNotFoundError):  # A batch is being applied.
+            return tree(n1.path) == tree(far.path)
+        return False
+
+    until(is_equal, "the copy is the same", *s.nodes)
 
 
 def test_the_copy_follows_in_rounds_and_is_never_in_the_set(two_sites: Stage) -> None:
