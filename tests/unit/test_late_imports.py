@@ -21,6 +21,7 @@ LONG_LIVED = (
     "store",
 )
 AT_THE_START = {
+    "__main__.py": "it chooses the entry point before any process runs",
     "resources/ipvs.py": "pyroute2 is there since the agent has read its interfaces",
     "resources/links.py": "the agent reads its interfaces before anything else",
 }
