@@ -21,7 +21,7 @@ EXCLUSIVE = (
     "tests/lab/test_guard_process.py::test_a_lease_that_ends_fences_everything_before_its_end",
     "tests/lab/test_guard_process.py::test_a_revoked_group_is_fenced_agent_first_and_its_release_is_told",
     "tests/lab/test_guard_gate.py::test_a_flushed_gate_is_closed_again_at_once",
-    "tests/directories/test_disks.py::test_a_copy_whose_disk_stands_still_costs_a_pause_of_two_seconds",
+    "tests/directories/test_disks.py::test_a_replica_whose_disk_hangs_is_dropped_before_the_slow_timeout",
     "tests/directories/test_views.py::test_a_copy_that_others_could_write_to_is_compared_as_a_whole",
 )
 """``make test`` runs these last, with nothing beside them. The first overloads the whole machine. The others hold only

@@ -93,7 +93,7 @@ def test_a_disk_that_is_not_mounted_is_no_empty_copy(tmp_path: Path) -> None:
         assert set(s.same()) == {"file"}
 
 
-def test_a_copy_whose_disk_stands_still_costs_a_pause_of_two_seconds(tmp_path: Path) -> None:
+def test_a_replica_whose_disk_hangs_is_dropped_before_the_slow_timeout(tmp_path: Path) -> None:
     with stage(tmp_path) as s, ExitStack() as undo:
         n1, n2 = s.nodes
         image, below = tmp_path / "below.img", tmp_path / "below"
@@ -117,7 +117,9 @@ def test_a_copy_whose_disk_stands_still_costs_a_pause_of_two_seconds(tmp_path: P
                 os.fsync(file.fileno())
         pause = time.monotonic() - began
         thaw()
-        assert 1 < pause < 4
+        # The replica waits 2 s before it ends the link, in steps of 0.5 s, and the writer waits 2 s more. That is 3.5
+        # to 4.5 s. A replica that is only taken for slow is given up after 5 s.
+        assert 1 < pause < 4.9
         s.in_step(n1, n2)
 
 
