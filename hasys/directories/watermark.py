@@ -22,6 +22,8 @@ from hasys.directories import life
 SECOND = 10**9
 INTERVAL = 0.2
 """Seconds between two updates of the watermark."""
+FINISH_TIMEOUT = 3.0
+"""Seconds that an ending worker waits for its final watermark. A busy disk can delay it by a journal commit."""
 _ATTRIBUTE = "trusted.hasys.watermark"
 _FORMAT = Struct(">qqI?")
 
@@ -118,7 +120,7 @@ class Heartbeat:
         if self._thread.is_alive() and not self._stopped.is_set():
             self._final = True
             self._stopped.set()
-            self._thread.join(INTERVAL)
+            self._thread.join(FINISH_TIMEOUT)
 
     def _run(self) -> None:
         while not self._stopped.wait(INTERVAL):
