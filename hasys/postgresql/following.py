@@ -58,6 +58,8 @@ class Following:
         self._here, self._book, self._primary = here, book, primary
         self._failed = 0
         self._receiver = 0
+        self._accepted = 0
+        """The WAL receiver for which the primary has confirmed that it has the WAL to continue this standby."""
         self._streamed_at = anyio.current_time()
         self._followed: Peer | None = None
         self._line = 0
@@ -305,15 +307,20 @@ class Following:
                 await come_last(here.server, here.settings)
             self._typo, self._typo_at = await typos.pass_typos(here.server, here.settings), now
             await refresh_standby(here)
-        streams = receiver != 0 and receiver == self._receiver  # one that is refused has gone by the next look
-        self._receiver = receiver
+        in_step = self._book.record.partner == here.node
+        reached = seen["received"] or seen["replayed"]
+        if receiver not in (0, self._accepted) and receiver == self._receiver:
+            if peer is None or await self._can_stream(peer, seen["line"], seen["replayed"], reached):
+                self._accepted = receiver
+            else:
+                receiver = 0
+        self._receiver = seen["receiver"] or 0
+        streams = receiver != 0 and receiver == self._accepted
         if streams:
             self._streamed_at, self._failed, self._made = now, 0, False
             self._line = max(self._line, seen["line"])
             await self._is_made()
             await self._compare(peer)
-        in_step = self._book.record.partner == here.node
-        reached = seen["received"] or seen["replayed"]
         figures = {
             "position": reached,
             "line": seen["line"] or seen["settled"],
@@ -332,6 +339,19 @@ class Following:
         elif not receiver and now > self._streamed_at + PATIENCE and peer is not None:  # a new one gets another look
             self._streamed_at = now
             await self._ask_why(peer, max(seen["settled"], self._line), seen["replayed"], reached)
+
+    async def _can_stream(self, peer: Peer, timeline: int, replayed: int, reached: int) -> bool:
+        """Return whether a connected WAL receiver will make progress.
+
+        The status "streaming" does not prove that. PostgreSQL shows it before the primary has accepted the request, and
+        a standby that has diverged streams the end of its old timeline again and again in the same process.
+        """
+        here = self._here
+        try:
+            there = await source.ask(here.cluster, peer, here.node, here.password, reached=reached)
+        except NoAnswer:
+            return timeline >= self._book.record.line  # the primary may have no connection to spare
+        return follows(timeline, replayed, there) and not log_is_gone(reached, there)
 
     async def _compare(self, peer: Peer | None) -> None:
         """Once for each stream: an update of either side ends it."""
