@@ -33,9 +33,10 @@ select current_setting('synchronous_standby_names') as names,
   array(select application_name from pg_stat_activity where usename = 'hasys') as asking,
   (select last_failed_time > coalesce(last_archived_time, '-infinity') from pg_stat_archiver) as keeps
 """
+# A standby that has diverged reports a position on its old timeline. Only WAL that this server has sent counts.
 _STANDBYS = """
 select application_name as name, state = 'streaming' as streams, sync_priority as priority,
-  coalesce((flush_lsn - '0/0')::bigint, 0) as flushed
+  least(coalesce(flush_lsn - '0/0', 0), coalesce(sent_lsn - '0/0', 0))::bigint as flushed
 from pg_stat_replication
 """
 

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
-from hasys.postgresql import disk, divergence
+from hasys.postgresql import disk, divergence, following, names
 from hasys.postgresql.port import State
 from tests.postgresql.quarantined import AS_POSTGRES, clear, only_entry, query, replaced_program
 from tests.postgresql.stage import PORT, PROGRAMS, Node, Stage, stage
@@ -97,6 +97,50 @@ async def test_commits_that_a_forced_failover_gave_up_are_kept_on_every_replica_
         assert await node.rows() == []
         assert await query(only_entry(node).location / "data", ROWS) == "1"
         assert "CommitsDropped" not in dict(node.events)
+
+
+async def test_a_diverged_standby_is_not_reported_as_following_while_the_primary_refuses_it(
+    three: Stage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The WAL receiver of such a standby streams the old timeline again and again, and every poll may catch it."""
+    primary, partner, third = three.primary, three.partner, three.third
+    await third.power_off()
+    await primary.ask("insert into r values (1)")
+    for node in (primary, partner):
+        await node.power_off()
+    three.store.record = three.store.record.giving_up("n9").giving_up(third.name)
+    await three.take_over(third)
+    assert "r.status = 'streaming'" in following._STANDBY
+    monkeypatch.setattr(following, "_STANDBY", following._STANDBY.replace("r.status = 'streaming'", "true"))
+    partner.forget()
+    await rejoin(partner)
+    assert State.REWINDING in partner.states
+    assert await partner.rows() == []
+
+
+async def _confirmed_positions(primary: Node) -> list[int]:
+    return [row["flushed"] for row in await primary.ask(names._STANDBYS) if row["flushed"]]
+
+
+async def test_the_wal_of_a_diverged_standby_does_not_count_as_confirmation(
+    three: Stage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The standby reports its position on the old timeline, which is ahead of everything on the new one."""
+    primary, partner, third = three.primary, three.partner, three.third
+    await third.power_off()
+    await primary.ask("insert into r select generate_series(1, 2000)")
+    for node in (primary, partner):
+        await node.power_off()
+    three.store.record = three.store.record.giving_up("n9").giving_up(third.name)
+    await three.take_over(third)
+    floor = three.store.record.floor
+    monkeypatch.setattr(following, "follows", lambda *_: True)  # the standby keeps trying to stream
+    await partner.follow()
+    with anyio.fail_after(60):
+        while not (positions := await _confirmed_positions(third)):  # noqa: ASYNC110
+            await anyio.sleep(0.01)
+    await partner.power_off()
+    assert max(positions) < floor
 
 
 async def test_a_switchover_and_a_failover_without_diverged_commits_quarantine_nothing(three: Stage) -> None:
