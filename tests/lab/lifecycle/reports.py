@@ -112,10 +112,17 @@ def downtime_errors(
         shortfall = seen - told - TOLERANCE - CLIENT_ERROR - stall
         if told - seen > TOLERANCE or shortfall > unobserved:
             moment = time.strftime("%T", time.gmtime(begin))
-            errors.append(f"at {moment} the client saw {seen:.1f} s of downtime, and the report has {told:.1f} s")
+            errors.append(
+                f"at {moment} the client saw {seen:.1f} s of downtime ({_offsets(measured, begin, end)}), "
+                f"and the report has {told:.1f} s ({_offsets(reported, begin, end)})"
+            )
         else:
             unobserved -= max(0.0, shortfall)
     return errors
+
+
+def _offsets(intervals: Iterable[Interval], begin: float, end: float) -> str:
+    return ", ".join(f"{a - begin:.1f} to {b - begin:.1f}" for a, b in intervals if begin <= a and b <= end)
 
 
 def _merged(intervals: Iterable[Interval]) -> list[Interval]:

@@ -53,6 +53,8 @@ def _save_records(world: World, directory: Path) -> None:
         shutil.copy(file, directory)
     for file in data.glob("*/var-log-postgresql/*.log"):
         shutil.copy(file, directory / f"{file.parents[1].name}-{file.name}")
+    for file in world.manager.home.glob("*.db*"):
+        shutil.copy(file, directory)
     (directory / "alerts").write_text(
         "".join(f"{one.subject} {one.reasons}\n" for one in world.manager.receiver.alerts)
     )
