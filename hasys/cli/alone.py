@@ -16,7 +16,7 @@ from typing import Any
 
 import click
 
-from hasys import failures
+from hasys import groupstates
 from hasys.api.client import load_context
 from hasys.cli.context import context_path
 from hasys.cli.session import within
@@ -124,7 +124,7 @@ async def add_what_is_held_here(status: api.StatusResponse) -> None:
         except HasysError:
             continue
         held = {g["group"] for g in known["groups"] if g["permitted"]}
-        failed = held & failures.marked(socket.parent)
+        failed = held & groupstates.read(socket.parent, groupstates.GroupState.FAILED).keys()
         for group in status.groups:
             oath = next((o for o in known["oaths"] if o["group"] == group.name), None)
             if group.name in failed:

@@ -14,6 +14,7 @@ import anyio
 
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.api.schema.outliving import unmount_time
+from hasys.groupstates import GroupState
 from hasys.guard.entries import AnyAddress
 from hasys.guard.protocol import PATIENCE, Plan
 from hasys.model.errors import HasysError
@@ -76,8 +77,8 @@ class GroupReconciler:
         """It is held, permitted and meant to run."""
         self._restarts = False
         """Every resource is stopped before any of them starts again."""
-        self._failed: bool | None = None
-        """Whether a resource has failed and the group has not come up since. None: this agent has not looked yet."""
+        self._state: GroupState | None = None
+        """The state that this agent has recorded last. None: the record of an earlier agent, if any, still stands."""
         self._retry_at: float | None = None
         self._write_back = self._new_write_back()
         self.serving = 0
@@ -88,16 +89,24 @@ class GroupReconciler:
         about(self.name, self._epoch)
         again = await self._reconcile()
         self.serving = self._epoch if self._came_up() else 0
-        self._mark_failure()
+        self._record_state()
         await self._clients.welcome(self._epoch if self._runs else 0, self._units.values())
         return PERMIT_AGAIN if again is None and self._failed_directories() else again
 
-    def _mark_failure(self) -> None:
-        down = [unit for unit in self._units.values() if not unit.up]
-        failed = any(unit.given_up for unit in down) or bool(self._failed and (down or self._restarts))
-        if failed != self._failed:
-            self._failed = failed
-            self._shared.mark_failed(self.name, failed)
+    def _record_state(self) -> None:
+        units = self._units.values()
+        down = [unit for unit in units if not unit.up]
+        if any(unit.given_up for unit in down) or (self._state is GroupState.FAILED and (down or self._restarts)):
+            state = GroupState.FAILED
+        elif self.serving or (units and not down):
+            state = GroupState.SERVING
+        elif self._state is None and (not self._epoch or any(unit.present for unit in units)):
+            return  # a new agent has not yet checked what its predecessor left running
+        else:
+            state = GroupState.INACTIVE
+        if state is not self._state:
+            self._state = state
+            self._shared.record_state(self.name, state)
 
     def _failed_directories(self) -> list[Unit]:
         failed = (unit for unit in self._units.values() if unit.given_up and not unit.stopping)

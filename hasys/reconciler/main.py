@@ -16,7 +16,7 @@ import anyio
 from anyio import to_thread
 from anyio.abc import TaskGroup
 
-from hasys import failures, memory, procfs
+from hasys import groupstates, memory, procfs
 from hasys.api.client import Client, from_node_config
 from hasys.api.schema.kinds import Ref
 from hasys.cancelled import PartEnded, lasting
@@ -223,7 +223,7 @@ class Agent:
             gates=gates,
             reporter=self.reporter,
             has_leader=lambda: self.link.led_for() > 0,
-            mark_failed=partial(failures.mark, config.run_dir),
+            record_state=partial(groupstates.write, config.run_dir),
             leftovers=Leftovers(
                 self.addresses,
                 base,

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Resource
+from hasys.groupstates import GroupState
 from hasys.reconciler.beside import Copies
 from hasys.reconciler.cache import Cache
 from hasys.reconciler.gates import Gates
@@ -35,5 +36,5 @@ class Shared:
     begins: Callable[[str], None] = lambda group: None
     """A group begins on this node."""
     has_leader: Callable[[], bool] = lambda: True
-    mark_failed: Callable[[str, bool], None] = lambda group, failed: None
-    """Tells the status of this node whether a group that it holds has failed; see :mod:`hasys.failures`."""
+    record_state: Callable[[str, GroupState], None] = lambda group, state: None
+    """Records the state of a group for the status without a majority; see :mod:`hasys.groupstates`."""

@@ -1684,6 +1684,7 @@ class GroupView(_message.Message):
     SEATS_FIELD_NUMBER: _builtins.int
     HELD_BY_FIELD_NUMBER: _builtins.int
     FORCED_FIELD_NUMBER: _builtins.int
+    HELD_FOR_FIELD_NUMBER: _builtins.int
     ROLE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     mode: _builtins.str
@@ -1701,7 +1702,7 @@ class GroupView(_message.Message):
     drill_overdue: _builtins.bool
     """by its schedule there should have been two since"""
     held_by: _builtins.str
-    """without a majority: the member that answers, if its guard permits the group to run there"""
+    """without a majority: the member that answers, if the group serves there"""
     forced: _builtins.bool
     """with held_by: an operator forced it; false: a two-node policy or a remaining lease permits it"""
     role: _builtins.str
@@ -1746,6 +1747,10 @@ class GroupView(_message.Message):
     def seats(self) -> _containers.RepeatedCompositeFieldContainer[Global___SeatView]:
         """of a farm: what each of its nodes does"""
 
+    @_builtins.property
+    def held_for(self) -> _duration_pb2.Duration:
+        """with held_by: the time since all of its resources came up; absent for a farm"""
+
     def __init__(
         self,
         *,
@@ -1775,11 +1780,12 @@ class GroupView(_message.Message):
         seats: _abc.Iterable[Global___SeatView] | None = ...,
         held_by: _builtins.str = ...,
         forced: _builtins.bool = ...,
+        held_for: _duration_pb2.Duration | None = ...,
         role: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover_bound", b"failover_bound", "paused_until", b"paused_until", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "alone", b"alone", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "hindered", b"hindered", "labels", b"labels", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "alone", b"alone", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "labels", b"labels", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,7 +1,7 @@
 """Adds the groups that run on this node to a status that was built without a majority.
 
 Without a leader, the stored state cannot show whether a group still serves. It does under a two-node policy and after
-``hasys failover --force``, and only the guard of the node knows that.
+``hasys failover --force``, and only the guard and the agent of the node know that.
 """
 
 from __future__ import annotations
@@ -9,11 +9,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import time
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from hasys import failures
+from hasys import groupstates
 from hasys.config import NodeConfig
 from hasys.guard import fields, protocol
 from hasys.model.farms import farm_of, is_seat
@@ -28,6 +30,15 @@ CACHE_SECONDS = 0.2
 GUARD_TIMEOUT = 0.5
 
 
+@dataclass(frozen=True, slots=True)
+class HeldGroup:
+    """A group that serves on this node."""
+
+    forced: bool
+    since: float | None
+    """The ``time.monotonic`` at which it began to serve. It is not known for a farm."""
+
+
 class LocalGroups:
     """Queries the guard of this node on behalf of the status service."""
 
@@ -35,31 +46,34 @@ class LocalGroups:
         self._config, self._machine = config, machine
         self._lock = asyncio.Lock()
         self._queried = -math.inf
-        self._held: Mapping[str, bool] | None = None
+        self._held: Mapping[str, HeldGroup] | None = None
 
     async def add_to(self, status: api.StatusResponse) -> None:
-        """Fill in ``held_by`` and ``forced``. ``cluster.member`` stays empty if the guard does not answer."""
+        """Fill in the groups that serve here. ``cluster.member`` stays empty if the guard does not answer."""
         held = await self._held_groups()
         if held is None:
             return
         status.cluster.member = self._config.name
         for group in status.groups:
-            if group.name in held:
-                group.held_by, group.forced = self._config.name, held[group.name]
+            if (found := held.get(group.name)) is not None:
+                group.held_by, group.forced = self._config.name, found.forced
+                if found.since is not None:
+                    group.held_for.FromMilliseconds(round((time.monotonic() - found.since) * 1000))
 
     def _has_balancer(self, farm: str) -> bool:
         members = self._machine.members_of(farm).values()
         return any(one.virtual_ip.spec.way_in == pb.Balancer for one in members)
 
-    async def _held_groups(self) -> Mapping[str, bool] | None:
+    async def _held_groups(self) -> Mapping[str, HeldGroup] | None:
         if not self._config.me.runs_groups:
             return {}
         async with self._lock:
             clock = asyncio.get_running_loop().time
             if clock() - self._queried >= CACHE_SECONDS:
                 try:
-                    held = held_groups(await _guard_status(self._config.guard_socket), self._has_balancer)
-                    self._held = {name: held[name] for name in held.keys() - failures.marked(self._config.run_dir)}
+                    guard_status = await _guard_status(self._config.guard_socket)
+                    serving = groupstates.read(self._config.run_dir, groupstates.GroupState.SERVING)
+                    self._held = held_groups(guard_status, serving, self._has_balancer)
                 except (OSError, ValueError, KeyError, fields.BadMessage) as error:
                     log.debug("cannot query the guard for the status: %r", error)
                     self._held = None
@@ -78,8 +92,10 @@ async def _guard_status(socket: Path) -> dict[str, Any]:
             writer.close()
 
 
-def held_groups(guard_status: Mapping[str, Any], has_balancer: Callable[[str], bool]) -> dict[str, bool]:
-    """Return the groups that the guard permits, each with whether an operator forced it.
+def held_groups(
+    guard_status: Mapping[str, Any], serving_since: Mapping[str, float], has_balancer: Callable[[str], bool]
+) -> dict[str, HeldGroup]:
+    """Return the groups that the guard permits and that the agent has recorded as serving.
 
     A farm counts only if its instance on this node serves and clients can reach it: by a relay on this node, or by an
     external load balancer.
@@ -90,4 +106,5 @@ def held_groups(guard_status: Mapping[str, Any], has_balancer: Callable[[str], b
     farms = {farm_of(one["group"]) for one in guard_status["groups"] if is_seat(one["group"])}
     serving = {farm_of(one["group"]) for one in permitted if one.get("serving")}
     reachable = {farm for farm in serving if farm in whole or has_balancer(farm)}
-    return {name: name in forced for name in (whole - farms) | reachable}
+    held = {name: HeldGroup(name in forced, serving_since[name]) for name in (whole - farms) & serving_since.keys()}
+    return held | {name: HeldGroup(name in forced, None) for name in reachable}

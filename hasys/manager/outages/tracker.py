@@ -216,16 +216,26 @@ class OutageTracker:
                 self._on_down(name, group, answers)
 
     def _on_held(self, name: str, group: TrackedGroup, view: api.GroupView) -> None:
-        at = self._stamp(self._answers[view.held_by][0])
-        if not (group.serving or view.forced or view.held_by != group.holder):
-            # The guard also permits a group that was starting or had failed; whether it works is not known.
-            self._enter(group, State.UNKNOWN, self._failure_time(group), NO_MAJORITY)
-            return
-        if group.state is State.DOWN and view.held_by == group.holder and not group.interrupted:
-            at = self._drop_last(name, group).begin  # the holder was slow to answer, but never stopped
-        self._enter(group, State.UP, at)
-        group.periods[-1].end = max(group.periods[-1].end, self._stamp(self._answers[view.held_by][0]))
+        answered = self._stamp(self._answers[view.held_by][0])
+        if group.state is not State.UP:
+            self._enter(group, State.UP, self._serving_since(name, group, view, answered))
+        group.periods[-1].end = max(group.periods[-1].end, answered)
         group.holder, group.forced = view.held_by, view.forced
+
+    def _serving_since(self, name: str, group: TrackedGroup, view: api.GroupView, answered: int) -> int:
+        """Return when the group began to serve on its holder, and drop the periods that this disproves."""
+        if view.HasField("held_for"):
+            since = answered - view.held_for.ToMicroseconds()
+        else:
+            since = 0 if view.held_by == group.holder and group.serving else answered
+        if group.interrupted:  # the resources may have kept running while the guard blocked their address
+            return since if group.periods and since > group.periods[-1].begin else answered
+        episode = self._episode or answered
+        while group.periods and group.state is not State.UP and max(since, episode) <= group.periods[-1].begin:
+            self._drop_last(name, group)  # the holder was slow to answer
+        if group.periods:
+            return max(since, group.periods[-1].begin)
+        return max(since, episode) if group.serving else since
 
     def _on_down(self, name: str, group: TrackedGroup, answers: dict[str, api.StatusResponse]) -> None:
         cause = NO_MAJORITY if answers else UNREACHABLE
@@ -297,6 +307,8 @@ class OutageTracker:
         """End the group's episode as soon as the status shows how it ended. From then on the events are reliable."""
         name = view.name
         if view.stopped or group.state is State.UP:
+            if group.state is State.UP and not group.serving:  # the leader has yet to hear that the group runs
+                group.periods[-1].end = max(group.periods[-1].end, self._stamp(self._now))
             self._close(name, group)
         elif not is_serving(view) or (view.epoch == group.epoch and not leased):
             self._settling.pop(name, None)

@@ -25,7 +25,7 @@ def reconcile(periods: Sequence[Period], events: Sequence[pb.Event]) -> list[Per
     """Return the periods of one group that count, with their exact ends. Both arguments are sorted by time."""
     found: list[Period] = []
     for episode in _episodes(periods):
-        found += _with_takeovers(_with_start(episode, events), events)
+        found += _with_start(episode, events)
     return found
 
 
@@ -65,18 +65,6 @@ def _ran_until_moved(events: Sequence[pb.Event], begin: int, end: int) -> bool:
     """Return whether a gap too short for a reboot ended with a planned move that found the group running."""
     reasons = [one.reason for one in events if one.reason in _CHANGES and begin <= _at(one) <= end]
     return end - begin <= REACH and reasons[:2] == ["MoveStarted", "ResourceStopped"]
-
-
-def _with_takeovers(episode: list[Period], events: Sequence[pb.Event]) -> list[Period]:
-    """Extend downtime until the resources ran. Without a majority, a node reports only that it may start them."""
-    found = list(episode)
-    for index in range(1, len(found)):
-        before, period = found[index - 1], found[index]
-        if before.state is State.DOWN and period.state is State.UP:
-            starts = (_at(one) for one in events if one.reason == "ResourceStarted")
-            running = max((at for at in starts if period.begin < at < period.end), default=period.begin)
-            found[index - 1], found[index] = replace(before, end=running), replace(period, begin=running)
-    return found
 
 
 def _at(event: pb.Event) -> int:

@@ -18,10 +18,14 @@ def with_majority(
     return status
 
 
-def without_majority(member: str, *, held: bool = False, forced: bool = False, policy: str = "") -> api.StatusResponse:
+def without_majority(
+    member: str, *, held: bool = False, forced: bool = False, policy: str = "", held_for: float | None = None
+) -> api.StatusResponse:
     """Return the status of a member that reaches no other."""
     status = api.StatusResponse(cluster=api.ClusterView(member=member, policy=policy))
     for name in ("n1", "n2", "w"):
         status.nodes.add(name=name, state="NotReady" if name == member else "Lost")
     status.groups.add(name="web", phase="Blocked", epoch=1, held_by=member if held else "", forced=forced)
+    if held_for is not None:
+        status.groups[0].held_for.FromMilliseconds(round(held_for * 1000))
     return status

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
 
-from hasys.api.server.localgroups import held_groups
+from hasys import groupstates
+from hasys.api.server.localgroups import HeldGroup, held_groups
+from hasys.groupstates import GroupState
 from hasys.manager.database import Database
 from hasys.manager.outages.log import OutageLog
 from hasys.manager.outages.probe import merge_answers
@@ -41,6 +44,11 @@ class Observer:
             for (_, begin), period in self.tracker.take_changes().items():
                 self._stored.pop(begin, None)
                 self._stored |= {begin: period} if period is not None else {}
+
+    def serve(self, seconds: float, member: str, *, since: float, **options: Any) -> None:
+        """The member answers without a majority that the group has served there since that time."""
+        for _ in range(round(seconds * 2)):
+            self.run(0.5, without_majority(member, held=True, held_for=self.now + 0.5 - since, **options))
 
     def restart_after(self, seconds: float) -> None:
         checkpoint = self.tracker.checkpoint()
@@ -126,25 +134,45 @@ def test_a_failover_while_the_manager_was_cut_off_leaves_the_time_before_it_unkn
 def test_a_forced_failover_ends_the_downtime() -> None:
     observer = Observer()
     observer.run(60, without_majority("n2"))
-    observer.run(240, without_majority("n2", held=True, forced=True))
+    observer.serve(240, "n2", since=160, forced=True)
     observer.run(1, with_majority(term=2, phase="Blocked"))
     observer.run(100, with_majority(term=2, epoch=3, node="n2"))
     assert observer.totals() == _about(60)
     app = objects.Key(kind="Application", group="web", name="app")
-    assert observer.totals([event(3, "ResourceStarted", 190, about=app, node="n2", epoch=2)]) == _about(90)
+    assert observer.totals([event(3, "ResourceStarted", 390, about=app, node="n2", epoch=2)]) == _about(60)
+
+
+@pytest.mark.parametrize("since", [100.7, 103])
+def test_a_move_that_ends_after_the_majority_is_lost_needs_no_event(since: float) -> None:
+    """The new Active is shut down before it can report that the group runs."""
+    observer = Observer("safe")
+    observer.run(1, with_majority(epoch=2, phase="Starting", node="n2", policy="safe"))
+    observer.run(4)
+    observer.serve(95, "n2", since=since, policy="safe")
+    observer.run(50)
+    assert observer.totals([event(3, "MoveStarted", 100, group="web", epoch=2)]) == _about(since - 100 + 50)
+
+
+def test_a_group_that_serves_again_after_its_guard_blocked_it_keeps_the_downtime() -> None:
+    observer = Observer("safe")
+    observer.serve(20, "n1", since=0, policy="safe")
+    observer.run(10, without_majority("n1", policy="safe"))
+    observer.serve(20, "n1", since=0, policy="safe")
+    assert observer.totals() == _about(10)
 
 
 def test_a_group_that_a_two_node_policy_keeps_running_is_up() -> None:
     observer = Observer("safe")
     observer.run(4)
-    observer.run(300, without_majority("n1", held=True, policy="safe"))
+    observer.serve(300, "n1", since=0, policy="safe")
     assert observer.totals() == (0, 0)
 
 
 def test_a_group_that_finishes_starting_after_its_peer_has_left_is_up_from_then_on() -> None:
     observer = Observer("safe")
     observer.run(1, with_majority(epoch=2, phase="Starting", policy="safe"))
-    observer.run(300, without_majority("n1", held=True, policy="safe"))
+    observer.run(2, without_majority("n1", policy="safe"))
+    observer.serve(298, "n1", since=103, policy="safe")
     observer.run(1, with_majority(term=2, epoch=2, phase="Starting", policy="safe"))
     observer.run(10, with_majority(term=2, epoch=2, policy="safe"))
     app = objects.Key(kind="Application", group="web", name="app")
@@ -153,14 +181,14 @@ def test_a_group_that_finishes_starting_after_its_peer_has_left_is_up_from_then_
         event(4, "ResourceStarted", 103, about=app, epoch=2),
         event(5, "GroupRunning", 402, group="web", epoch=2),
     ]
-    assert observer.totals(events) == (3, 0)
+    assert observer.totals(events) == _about(3)
 
 
 def test_a_two_node_active_that_reboots_alone_is_down_until_it_serves_again() -> None:
     observer = Observer("safe")
     observer.run(50)
     observer.run(10, without_majority("n1", policy="safe"))
-    observer.run(100, without_majority("n1", held=True, policy="safe"))
+    observer.serve(100, "n1", since=160, policy="safe")
     observer.run(10, with_majority(term=2, policy="safe"))
     assert observer.totals() == _about(60)
 
@@ -223,10 +251,19 @@ def test_the_page_shows_a_group_that_any_member_runs_without_a_majority() -> Non
     assert (view.phase, view.active, view.forced) == ("Degraded", "n2", True)
 
 
-def test_a_member_reports_the_groups_that_its_guard_permits() -> None:
-    groups = [{"group": name, "permitted": name != "fenced"} for name in ("web", "db", "fenced")]
+def test_a_member_reports_the_groups_that_its_guard_permits_and_that_serve(tmp_path: Path) -> None:
+    groups = [{"group": name, "permitted": name != "fenced"} for name in ("web", "db", "fenced", "failed", "starting")]
+    for name in ("web", "db", "fenced", "failed", "starting"):
+        groupstates.write(tmp_path, name, GroupState.SERVING)
+    since = groupstates.read(tmp_path, GroupState.SERVING)
+    for name, state in (("db", GroupState.SERVING), ("failed", GroupState.FAILED), ("starting", GroupState.INACTIVE)):
+        groupstates.write(tmp_path, name, state)
+    serving = groupstates.read(tmp_path, GroupState.SERVING)
     oaths = [{"group": "web", "byPolicy": False}, {"group": "db", "byPolicy": True}]
-    assert held_groups({"groups": groups, "oaths": oaths}, lambda _: False) == {"web": True, "db": False}
+    assert held_groups({"groups": groups, "oaths": oaths}, serving, lambda _: False) == {
+        "web": HeldGroup(True, since["web"]),
+        "db": HeldGroup(False, since["db"]),
+    }
 
 
 @pytest.mark.parametrize(
@@ -236,7 +273,7 @@ def test_a_member_reports_the_groups_that_its_guard_permits() -> None:
 )
 def test_a_member_reports_a_farm_only_if_it_serves_clients(serving, relay, balancer, is_held) -> None:
     groups = [{"group": "farm@n1", "permitted": True, "serving": serving}, {"group": "farm", "permitted": relay}]
-    assert ("farm" in held_groups({"groups": groups}, lambda _: balancer)) == is_held
+    assert ("farm" in held_groups({"groups": groups}, {}, lambda _: balancer)) == is_held
 
 
 @pytest.mark.parametrize("gap", ["no status", "manager restart"])

@@ -167,11 +167,11 @@ def test_a_standby_receives_until_the_deleted_group_has_stopped() -> None:
 
 async def test_without_a_leader_the_agent_itself_restarts_a_group_whose_worker_died(tmp_path: Path) -> None:
     """Of two nodes one is down. Nobody else can order a new attempt, or learn that the group has failed."""
-    marks: list[bool] = []
+    states: list[str] = []
     async with world(tmp_path) as w:
-        w.machine = replace(w.machine, has_leader=lambda: False, mark_failed=lambda _, failed: marks.append(failed))
+        w.machine = replace(w.machine, has_leader=lambda: False, record_state=lambda _, state: states.append(state))
         worker = FakeWorker(w)
         await start(w)
         worker.died.set()
         assert await actions(w) == ["stop site", "stop db", "unmount", "mount", "start db", "start site"]
-    assert marks == [False, True, False]
+    assert states[states.index("serving") :] == ["serving", "failed", "serving"]

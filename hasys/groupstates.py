@@ -1,0 +1,67 @@
+"""The state of the groups on this node, as files in the run directory.
+
+Without a majority the agent cannot report to the store, and the guard knows only which groups it permits. The status
+then reads from these files whether a permitted group serves, and since when. They outlive a restart of the agent.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import time
+from dataclasses import dataclass
+from enum import StrEnum
+from pathlib import Path
+
+log = logging.getLogger(__name__)
+_DIRECTORY = "group-states"
+
+
+class GroupState(StrEnum):
+    """What a group does on this node."""
+
+    SERVING = "serving"
+    FAILED = "failed"
+    INACTIVE = "inactive"
+    """It is starting, stopping or absent. This state has no file."""
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A state and the ``time.monotonic`` at which the group entered it."""
+
+    state: GroupState
+    since: float
+
+
+def write(run_dir: Path, group: str, state: GroupState) -> None:
+    """Record the state of a group. A state that is already recorded keeps its time."""
+    file = run_dir / _DIRECTORY / group
+    try:
+        if state is GroupState.INACTIVE:
+            file.unlink(missing_ok=True)
+        elif (entry := _entry(file)) is None or entry.state is not state:
+            file.parent.mkdir(exist_ok=True)
+            temporary = file.with_name(f".{group}")
+            temporary.write_text(f"{state} {time.monotonic()}")
+            temporary.replace(file)
+    except OSError as error:
+        log.warning("%s: %s", file, error.strerror)
+
+
+def read(run_dir: Path, state: GroupState) -> dict[str, float]:
+    """Return the groups that are in this state, each with the ``time.monotonic`` at which it entered it."""
+    try:
+        names = [name for name in os.listdir(run_dir / _DIRECTORY) if not name.startswith(".")]
+    except OSError:
+        return {}
+    entries = {name: _entry(run_dir / _DIRECTORY / name) for name in names}
+    return {name: entry.since for name, entry in entries.items() if entry is not None and entry.state is state}
+
+
+def _entry(file: Path) -> Entry | None:
+    try:
+        state, since = file.read_text().split()
+        return Entry(GroupState(state), float(since))
+    except (OSError, ValueError):
+        return None
