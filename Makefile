@@ -12,7 +12,7 @@ NODE   := $(VENV)/.node
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: kernels fast sources $(shell sed -n 's/^\([a-z-]*\):.*\#\# .*/\1/p' $(MAKEFILE_LIST))
+.PHONY: fast sources $(shell sed -n 's/^\([a-z-]*\):.*\#\# .*/\1/p' $(MAKEFILE_LIST))
 
 help:  ## this list
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -34,10 +34,10 @@ page: $(STAMP) web  ## the same in the browser: pull the plugs there (root)
 # Under these two targets an unexpected skip is a failure: see tests/skips.py.
 test test-all: export HASYS_STRICT_SKIPS := 1
 
-test: $(STAMP)  ## everything that CI runs, with a short test of every feature (root); a part's output appears when it ends
+test: $(STAMP)  ## everything that CI runs, with a short test of every feature (root)
 	@sh tools/debian.sh $(APT) chromium-headless-shell
-	@$(MAKE) --no-print-directory --jobs=3 --output-sync=target SIDES=1 kernels fast sources
-	@$(MAKE) --no-print-directory overload
+	@$(MAKE) --no-print-directory --jobs=2 --output-sync=target SIDES=1 fast sources
+	@$(MAKE) --no-print-directory --keep-going lab browser overload
 
 SUITES := deep long matrix-etcd databases shares monitoring modules sdk ansible install-test vm-test \
 	lifecycle chaos disasters restarts silences endurance directories postgresql-faults \
@@ -61,12 +61,9 @@ test-all: $(STAMP)  ## every suite that `make test` leaves out, then a summary (
 	@sh tools/debian.sh $(APT)
 	@sh tools/suites.sh "$(MAKE)" $(SUITES)
 
-# Tests on real kernels wait a third of their time, so everything else runs beside them, and gives way to them.
-kernels:
-	@$(MAKE) SIDES= lab browser
+# The clusters of `make lab` hold leases of one second, and three of them fill two cores, so nothing runs beside them.
 fast:  # after the page: npm writes so much that a store which syncs beside it can lose its lease
-	@nice -n 5 $(MAKE) SIDES= web web-check
-	@nice -n 7 $(MAKE) SIDES= unit
+	@$(MAKE) SIDES= web web-check unit
 sources:
 	@nice -n 10 $(MAKE) SIDES= check
 ifneq ($(SIDES),1)
