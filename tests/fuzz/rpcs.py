@@ -66,6 +66,12 @@ class _Engine(MemoryEngine):
     def living(self) -> frozenset[str]:
         return frozenset(("n1", "n2"))
 
+    def vouch(self) -> tuple[str, ...]:
+        return ()
+
+    def end(self) -> str:
+        return ""
+
     def settled(self) -> bool:
         return True
 
