@@ -75,10 +75,10 @@ def test_a_newer_package_replaces_what_runs_on_every_machine_and_no_packet_is_lo
     for machine in stage.yard.machines.values():
         shutil.copy(newer, machine.machine.root / "root")
         before = {*machine.machine.processes("hasys")}
-        machine.type(f"apt install ./{newer.name}")
+        installed = machine.type(f"apt install ./{newer.name}")
         now = {*machine.machine.processes("hasys")}
         assert now, "it runs"
-        assert not now & before, "and nothing of the older one does"
+        assert not now & before, f"processes of the older version remain:\n{installed.said}"
     assert stage.yard.settled("web")["active"] == active
     assert "Nice=1" in stage.yard.machines["n2"].type("systemctl show -p Nice hasys-shop-n2-agent").said
     seen = probe.outage(began, time.monotonic() - 1)  # what is under way is not lost
