@@ -34,8 +34,8 @@ class Entry:
     since: float
 
 
-def write(run_dir: Path, group: str, state: GroupState) -> None:
-    """Record the state of a group. A state that is already recorded keeps its time."""
+def write(run_dir: Path, group: str, state: GroupState) -> bool:
+    """Record the state of a group, and return whether that succeeded. A recorded state keeps its time."""
     file = run_dir / _DIRECTORY / group
     try:
         if state is GroupState.INACTIVE:
@@ -47,6 +47,8 @@ def write(run_dir: Path, group: str, state: GroupState) -> None:
             temporary.replace(file)
     except OSError as error:
         log.warning("%s: %s", file, error.strerror)
+        return False
+    return True
 
 
 def read(run_dir: Path, state: GroupState) -> dict[str, float]:

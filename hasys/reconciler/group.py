@@ -78,7 +78,10 @@ class GroupReconciler:
         self._restarts = False
         """Every resource is stopped before any of them starts again."""
         self._state: GroupState | None = None
-        """The state that this agent has recorded last. None: the record of an earlier agent, if any, still stands."""
+        """The state that this agent has seen last. None: the record of an earlier agent, if any, still stands."""
+        self._is_recorded = False
+        self._has_looked = False
+        """This agent has acted on the group at least once, so it knows which resources run here."""
         self._retry_at: float | None = None
         self._write_back = self._new_write_back()
         self.serving = 0
@@ -100,13 +103,12 @@ class GroupReconciler:
             state = GroupState.FAILED
         elif self.serving or (units and not down):
             state = GroupState.SERVING
-        elif self._state is None and (not self._epoch or any(unit.present for unit in units)):
+        elif self._state is None and (not self._has_looked or (units and all(unit.adopted for unit in down))):
             return  # a new agent has not yet checked what its predecessor left running
         else:
             state = GroupState.INACTIVE
-        if state is not self._state:
-            self._state = state
-            self._shared.record_state(self.name, state)
+        if state is not self._state or not self._is_recorded:
+            self._state, self._is_recorded = state, self._shared.record_state(self.name, state)
 
     def _failed_directories(self) -> list[Unit]:
         failed = (unit for unit in self._units.values() if unit.given_up and not unit.stopping)
@@ -152,6 +154,7 @@ class GroupReconciler:
         plan = m.guard.planned(self.name)
         if plan is not None and max(0, m.guard.released(self.name)) < plan.epoch and 0 < wanted.newest < plan.epoch:
             return None  # what we read is older than what was planned here: wait for the newer
+        self._has_looked = True
         fresh = wanted.epoch > m.guard.released(self.name)
         if wanted.duty is Duty.HOLD and fresh:
             return await self._hold(wanted)

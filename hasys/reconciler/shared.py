@@ -36,5 +36,5 @@ class Shared:
     begins: Callable[[str], None] = lambda group: None
     """A group begins on this node."""
     has_leader: Callable[[], bool] = lambda: True
-    record_state: Callable[[str, GroupState], None] = lambda group, state: None
+    record_state: Callable[[str, GroupState], bool] = lambda group, state: True
     """Records the state of a group for the status without a majority; see :mod:`hasys.groupstates`."""

@@ -235,7 +235,7 @@ class OutageTracker:
             self._drop_last(name, group)  # the holder was slow to answer
         if group.periods:
             return max(since, group.periods[-1].begin)
-        return max(since, episode) if group.serving else since
+        return max(since, self._stamp(self._down_since[name]) if name in self._down_since else episode)
 
     def _on_down(self, name: str, group: TrackedGroup, answers: dict[str, api.StatusResponse]) -> None:
         cause = NO_MAJORITY if answers else UNREACHABLE

@@ -169,7 +169,7 @@ async def test_without_a_leader_the_agent_itself_restarts_a_group_whose_worker_d
     """Of two nodes one is down. Nobody else can order a new attempt, or learn that the group has failed."""
     states: list[str] = []
     async with world(tmp_path) as w:
-        w.machine = replace(w.machine, has_leader=lambda: False, record_state=lambda _, state: states.append(state))
+        w.machine = replace(w.machine, has_leader=lambda: False, record_state=lambda _, state: not states.append(state))
         worker = FakeWorker(w)
         await start(w)
         worker.died.set()

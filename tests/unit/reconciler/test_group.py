@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import anyio
 import pytest
 
+from hasys import groupstates
 from hasys.api.schema import kinds
+from hasys.groupstates import GroupState
 from hasys.guard.entries import AddressEntry, MountEntry
 from hasys.guard.protocol import Plan
 from hasys.model.mounts import Mount
@@ -199,6 +203,26 @@ async def test_a_new_agent_adopts_what_runs_and_touches_nothing(tmp_path: Path) 
         await settle()
         assert w.log == ["gate 10.0.0.9", "plan web@1 v1: ip app"]
         assert w.cluster.said("app") == ["Running"]
+
+
+@pytest.mark.parametrize(
+    ("node", "runs", "kept"), [("n1", True, True), ("n1", False, False), ("n2", False, False), ("n2", True, False)]
+)
+async def test_a_new_agent_keeps_the_time_of_a_start_only_if_the_group_still_runs(
+    tmp_path: Path, node: str, runs: bool, kept: bool
+) -> None:
+    groupstates.write(tmp_path, "web", GroupState.SERVING)
+    before = groupstates.read(tmp_path, GroupState.SERVING)
+    async with world(tmp_path) as w:
+        w.machine = replace(w.machine, record_state=partial(groupstates.write, tmp_path))
+        if runs:
+            w.running.add("app")
+            w.addresses.held.add(Held("eth0", "10.0.0.9", 24))
+        w.permit("web", 1)
+        w.put(group() if node == "n1" else group("n2", 2, previous_node="n1", previous_epoch=1), vip(), app())
+        await settle(3)
+        after = groupstates.read(tmp_path, GroupState.SERVING)
+        assert (after == before, "web" in after) == (kept, node == "n1")
 
 
 async def test_a_new_agent_of_a_leaving_node_stops_in_order(tmp_path: Path) -> None:
