@@ -37,6 +37,9 @@ STOP = 60.0
 """Seconds that a server gets to end."""
 UPDATE = 30.0
 """Seconds that an update of the package may take."""
+MISSING_WAL = 3.0
+"""Seconds for which a recovery waits for one WAL segment before the primary is asked whether it still has it."""
+_WAITS_FOR = re.compile(r"waiting for [0-9A-F]{8}([0-9A-F]{8})([0-9A-F]{8})")
 _DIGITS = re.compile(r"[0-9A-F/]+")
 _STANDBY = """
 select pg_is_in_recovery() as recovers,
@@ -66,6 +69,8 @@ class Following:
         """The newest that it streamed: PostgreSQL writes down later which line it is on."""
         self._behind = False
         """The primary has removed the log that it needs."""
+        self._recovery = "", 0.0
+        """What the startup process says that it does, and since when."""
         self._paused = False
         self._unanswered = 0
         """Questions in a row to a server that is up."""
@@ -254,7 +259,7 @@ class Following:
     async def _start(self, peer: Peer) -> None:
         here = self._here
         here.become(State.STARTING)
-        self._noted = True
+        self._noted, self._recovery = True, ("", 0.0)
         await here.cluster.threads.run(self._prepare)
         self._follow(peer, recovery_target_timeline="latest")
         await here.server.start()
@@ -285,7 +290,7 @@ class Following:
                 return
             self._follow(peer)
             self._typo_at = -typos.LOOK  # one may keep the server from reading that
-        if not await here.server.ready(lambda where: here.become(State.STARTING, f"recovers: {where}"), PATIENCE):
+        if not await here.server.ready(self._on_recovery, PATIENCE):
             await self._check_start(peer)
             self._streamed_at = anyio.current_time()  # nothing can stream yet
             return
@@ -369,9 +374,26 @@ class Following:
         if peer is None or found is None:
             return
         there = await source.ask(here.cluster, peer, here.node, here.password)
-        if not follows(found.reached_line or found.line, found.reached, there) and await self._left(peer, there):
+        if needed := self._awaited_position(there.segment):
+            there = await source.ask(here.cluster, peer, here.node, here.password, reached=needed)
+        self._behind = log_is_gone(needed, there)
+        is_stuck = self._behind or not follows(found.reached_line or found.line, found.reached, there)
+        if is_stuck and await self._left(peer, there):
             self._made = False
             await here.server.stop(STOP)
+
+    def _on_recovery(self, activity: str) -> None:
+        if activity != self._recovery[0]:
+            self._recovery = activity, anyio.current_time()
+        self._here.become(State.STARTING, f"recovers: {activity}")
+
+    def _awaited_position(self, segment_size: int) -> int:
+        """Return the start of the WAL segment for which the recovery has been waiting for a while, or 0."""
+        activity, since = self._recovery
+        found = _WAITS_FOR.search(activity)
+        if found is None or anyio.current_time() < since + MISSING_WAL:
+            return 0
+        return (int(found[1], 16) << 32) + int(found[2], 16) * segment_size
 
     async def _ask_why(self, peer: Peer, line: int, replayed: int, reached: int) -> None:
         """It does not stream: does it have what the primary does not, or is the log gone?"""

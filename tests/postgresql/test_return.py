@@ -140,9 +140,7 @@ async def test_a_standby_with_smaller_settings_than_the_primary_follows_and_take
     await primary.follow()
 
 
-async def test_a_copy_that_was_away_for_longer_than_the_log_is_kept_is_made_anew(three: Stage) -> None:
-    primary, third = three.primary, three.third
-    await third.power_off()
+async def _remove_old_wal(primary: Node) -> None:
     for _ in range(2):
         await primary.ask("insert into r values (1)")
         await primary.ask("truncate r")
@@ -152,8 +150,26 @@ async def test_a_copy_that_was_away_for_longer_than_the_log_is_kept_is_made_anew
     for file in (primary.data / "pg_wal").iterdir():
         if len(file.name) == len(now) and file.name[8:] < now[8:]:
             file.unlink()
+
+
+async def test_a_copy_that_was_away_for_longer_than_the_log_is_kept_is_made_anew(three: Stage) -> None:
+    primary, third = three.primary, three.third
+    await third.power_off()
+    await _remove_old_wal(primary)
     await third.follow()
     await three.until(lambda: State.COPYING in third.states and third.state in BACK)
+
+
+async def test_a_former_primary_is_cloned_if_the_wal_that_follows_its_rewind_is_gone(three: Stage) -> None:
+    """pg_rewind succeeds without that WAL, but the server then never reaches a consistent state."""
+    former, partner = three.primary, three.partner
+    await _unconfirmed(three, 1)
+    await three.take_over(partner)
+    await _remove_old_wal(partner)
+    await former.follow()
+    await three.until(lambda: former.state in BACK)
+    assert State.COPYING in former.states
+    assert await former.rows() == []
 
 
 @pytest.mark.deep
