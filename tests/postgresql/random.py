@@ -124,6 +124,9 @@ class Run:
 
     async def fault(self) -> None:
         """One thing of many, and a takeover if it calls for one."""
+        # Without this wait, a slow machine restarts the primary again and again before any standby has rejoined.
+        if self.aimed or self.chance.random() < 0.6:
+            await self.stage.paired(self.current)
         primary, record = self.current, self.stage.store.record
         partner = next((node for node in self.stage.nodes if node.name == record.partner), None)
         kind = self.chance.choice(self.kinds)
