@@ -127,6 +127,8 @@ class Cluster:
     def _see(self, status: api.StatusResponse) -> None:
         """Take a complete status from the stream or from a probe."""
         self.heard, self.trouble = time.monotonic(), ""
+        if self.outages.is_outdated(status, self.heard):
+            return
         # A member without a majority may have another clock than the leader, whose time the events carry.
         if status.cluster.HasField("time") and (status.cluster.quorum or self._leader is None):
             self.outages.offset = self._leader = status.cluster.time.ToNanoseconds() / 1e9 - self.heard

@@ -110,6 +110,7 @@ class OutageTracker:
         """Periods are complete up to this time. It is zero until the cluster has been seen with a majority."""
         self._now = self._majority_at = now
         self._leadership = ("", 0)
+        self._version = 0
         self._has_policy = False
         self._lease = 0.0
         self._episode: int | None = None
@@ -156,8 +157,16 @@ class OutageTracker:
         return {member: status for member, (at, status) in self._answers.items() if self._now - at < GAP}
 
     # ------------------------------------------------------------ input
+    def is_outdated(self, status: api.StatusResponse, now: float) -> bool:
+        """Return whether a newer status has just overtaken this one. The stream and the probes run concurrently."""
+        if not status.cluster.quorum or now - self._majority_at > DOUBT:
+            return False
+        return (status.cluster.term, status.resource_version) < (self._leadership[1], self._version)
+
     def see(self, status: api.StatusResponse, now: float) -> None:
         """Take a complete status from any server."""
+        if self.is_outdated(status, now):
+            return
         self._advance(now)
         if status.cluster.quorum:
             self._see_majority(status)
@@ -270,6 +279,7 @@ class OutageTracker:
         if self._episode is not None:
             self._on_return(status, self._episode, same_leader=leadership == self._leadership and cluster.term > 0)
         self._episode, self._leadership, self._has_policy = None, leadership, bool(cluster.policy)
+        self._version = status.resource_version
         self._lease = cluster.failover_bound.ToNanoseconds() / 1e9
         self._majority_at, self.contact, self.observed_until = self._now, Contact.MAJORITY, self._stamp(self._now)
         self._answers.clear()
@@ -321,7 +331,7 @@ class OutageTracker:
             or self._now - self._settling.setdefault(name, self._now) >= SETTLE
         ):
             # Under a two-node policy, a node can reboot and restart a group alone. Only a running manager notices that.
-            provisional = not group.interrupted and not (self._has_policy and self._resumed)
+            provisional = not (group.interrupted or group.restarting or (self._has_policy and self._resumed))
             for period in group.periods:
                 period.epoch, period.provisional = view.epoch, provisional and period.state is not State.UP
             last = group.periods[-1]

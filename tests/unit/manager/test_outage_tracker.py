@@ -287,6 +287,30 @@ def test_a_gap_during_the_recovery_does_not_erase_the_outage(gap: str) -> None:
     assert observer.totals([event(3, "GroupRunning", 432, group="web", epoch=1)]) == _about(332)
 
 
+def _version(status: api.StatusResponse, version: int) -> api.StatusResponse:
+    status.resource_version = version
+    return status
+
+
+def test_a_status_that_arrives_late_does_not_end_the_outage() -> None:
+    """The answer to a probe is overtaken by the stream. The start then fails, and another node takes over."""
+    observer = Observer()
+    observer.run(30, without_majority("n2"))
+    starting = _version(with_majority(term=2, phase="Starting"), 12)
+    observer.run(0.5, starting, _version(with_majority(term=2), 11))
+    observer.run(9.5, starting)
+    observer.run(100, _version(with_majority(term=2, epoch=2, node="n2"), 20))
+    assert observer.totals(_restart(140)) == _about(40)
+
+
+def test_an_outage_that_the_leader_has_shown_counts_even_without_the_event_of_the_start() -> None:
+    observer = Observer()
+    observer.run(30, without_majority("n2"))
+    observer.run(10, with_majority(term=2, phase="Starting"))
+    observer.run(100, with_majority(term=2))
+    assert observer.totals() == _about(40)
+
+
 def test_a_second_loss_of_the_majority_keeps_the_first_outage() -> None:
     observer = Observer()
     observer.run(300, without_majority("n2"))
