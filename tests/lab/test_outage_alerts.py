@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -58,6 +59,11 @@ class Monitored:
         assert report.down - down_before == pytest.approx(measured, abs=TOLERANCE), report
 
 
+def _held_groups(cluster: Cluster, node: str) -> list[str]:
+    printed = cluster.on_node(node, "status", "-o", "json").stdout
+    return [group["name"] for group in json.loads(printed or "{}").get("groups", ()) if group["active"] == node]
+
+
 @contextmanager
 def _monitored(witness: str | None) -> Iterator[Monitored]:
     with lab_or_skip() as lab:
@@ -109,6 +115,14 @@ def test_two_nodes_alert_without_counting_downtime_while_the_active_keeps_servin
         stage.manager.machine.kill("manager")
         stage.manager.restart()
         until(lambda: stage.manager.report(GROUP).unobserved > 0, 30, "the report to show the manager's absence")
+
+        # A store that restarts alone cannot tell which entries of its log are committed, so it knows no group.
+        active = {"n1": "n2", "n2": "n1"}[standby]
+        killed = set(stage.cluster.machine(active).kill("store"))
+        until(lambda: set(stage.cluster.machine(active).processes("store")) - killed, 30, "the store to restart")
+        until(lambda: _held_groups(stage.cluster, active) == [GROUP], 30, "the restarted store to report the group")
+        until(lambda: stage.manager.report(GROUP).down == down, 30, "the manager to learn that the group kept serving")
+
         stage.recover("MajorityRestored")
         stage.compare_downtime(lost, down)
         # A manager that is killed right after sending repeats the message, with the same ID.

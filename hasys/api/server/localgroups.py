@@ -19,6 +19,7 @@ from hasys import groupstates
 from hasys.config import NodeConfig
 from hasys.guard import fields, protocol
 from hasys.model.farms import farm_of, is_seat
+from hasys.model.records import Phase
 from hasys.store.machine import Machine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -48,12 +49,19 @@ class LocalGroups:
         self._queried = -math.inf
         self._held: Mapping[str, HeldGroup] | None = None
 
-    async def add_to(self, status: api.StatusResponse) -> None:
-        """Fill in the groups that serve here. ``cluster.member`` stays empty if the guard does not answer."""
+    async def add_to(self, status: api.StatusResponse, only: str = "") -> None:
+        """Fill in the groups that serve here. ``cluster.member`` stays empty if the guard does not answer.
+
+        ``only`` is the name of a group if the status is limited to it.
+        """
         held = await self._held_groups()
         if held is None:
             return
         status.cluster.member = self._config.name
+        # A store that has restarted without a majority knows only the groups in its last snapshot.
+        for name in sorted(held.keys() - {group.name for group in status.groups}) if not only else ():
+            reason = f"{self._config.name} sees no majority; nodes keep what they hold; last recorded: nothing"
+            status.groups.add(name=name, phase=Phase.BLOCKED.value, reason=reason)
         for group in status.groups:
             if (found := held.get(group.name)) is not None:
                 group.held_by, group.forced = self._config.name, found.forced

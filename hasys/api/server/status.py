@@ -47,7 +47,7 @@ class StatusService:
         machine: Machine,
         source: StatusSource,
         streams: Streams,
-        add_local_groups: Callable[[api_pb2.StatusResponse], Awaitable[None]] | None = None,
+        add_local_groups: Callable[[api_pb2.StatusResponse, str], Awaitable[None]] | None = None,
     ) -> None:
         """``add_local_groups`` completes a status without a majority with the groups that run on this node."""
         self._add_local_groups = add_local_groups
@@ -140,7 +140,7 @@ class StatusService:
                 await asyncio.sleep(0)
                 begun = time.monotonic()
         if not answer.cluster.quorum and self._add_local_groups is not None:
-            await self._add_local_groups(answer)
+            await self._add_local_groups(answer, group)
         return answer
 
     def poke(self) -> None:

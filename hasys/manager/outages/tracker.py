@@ -241,6 +241,8 @@ class OutageTracker:
             return since if group.periods and since > group.periods[-1].begin else answered
         episode = self._episode or answered
         while group.periods and group.state is not State.UP and max(since, episode) <= group.periods[-1].begin:
+            if group.periods[-1].cause == NOT_OBSERVED:
+                return answered  # the guard may have blocked the address while the manager was not running
             self._drop_last(name, group)  # the holder was slow to answer
         if group.periods:
             return max(since, group.periods[-1].begin)
