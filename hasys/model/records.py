@@ -13,6 +13,9 @@ from zlib import crc32
 from hasys.model.copies import Copies
 from hasys.model.copyset import CopySet
 
+JUMP = 1_000_000_000
+"""A restore or a site takeover advances log indexes, terms and epochs by this much, past any that were lost."""
+
 
 def boot_mark(boot: str) -> int:
     """A short number for the start of the machine, from the boot id of its guard: the same when only the guard was

@@ -22,6 +22,7 @@ from hasys.config.members import member_from
 from hasys.model import level
 from hasys.model.copyset import SITE
 from hasys.model.errors import Refused
+from hasys.model.records import JUMP
 from hasys.model.view import Group
 from hasys.placement.choice import ranked
 from hasys.store.alone import Alone
@@ -34,7 +35,7 @@ from hasys.store.raft.log import REGULAR, Log
 from hasys.store.raft.membership import Members, Membership, Start, pack_snapshot
 from hasys.store.records import group_record, to_object
 from hasys.store.recovery import is_in_sync, recovery_node
-from hasys.store.restore import JUMP, advance
+from hasys.store.restore import advance
 from hasys.store.values import group_of
 from hasys.v1 import histories_pb2 as pb
 from hasys.v1 import objects_pb2, store_pb2

@@ -23,6 +23,7 @@ from hasys.api.schema.kinds import inner, ref_of
 from hasys.config import Member, NodeConfig
 from hasys.config.members import member_from
 from hasys.model.errors import Refused
+from hasys.model.records import JUMP
 from hasys.store.machine import Machine
 from hasys.store.raft.disk import Folder
 from hasys.store.raft.frames import SnapshotFile
@@ -34,8 +35,6 @@ from hasys.v1.api_pb2 import BackupHeader
 MAGIC = b"hasysbk1"
 _LENGTH = struct.Struct(">I")
 DIGEST = 32
-JUMP = 1_000_000_000
-"""Log entries, terms and epochs that a lost future can have had at most."""
 LINES = 100
 """The same for lines of a database; each is a small file beside its log."""
 LARGEST = 2**62

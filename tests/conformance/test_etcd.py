@@ -15,6 +15,7 @@ import pytest
 from hasys.cli.etcdcheck import asked, refuses_reads_when_full, versions
 from hasys.cli.machine import BAD
 from hasys.model.errors import Refused, Unavailable, Unknown
+from hasys.model.records import JUMP
 from hasys.store.etcd import client as clients
 from hasys.store.etcd import snapshots, upkeep
 from hasys.store.etcd.appending import Appender
@@ -25,7 +26,6 @@ from hasys.store.etcd.keys import put as put_key
 from hasys.store.etcd.leading import NOBODY, Ask, Kind, Leader
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.raft.journal import JOURNAL
-from hasys.store.restore import JUMP
 from hasys.v1.store_pb2 import Mutation, Outcome
 from tests import waiting
 from tests.certs import issue, make_ca

@@ -15,6 +15,7 @@ from hasys.manager.past.moves import begins_a_move
 from hasys.manager.past.observations import REACH
 from hasys.manager.past.words import Wanted, Word, group_of, mark
 from hasys.model.farms import is_seat
+from hasys.model.records import JUMP
 from hasys.v1 import objects_pb2 as pb
 
 _MOST = 200
@@ -56,17 +57,22 @@ class History:
         return Moved(begin.id, cluster, timeline(begin.event, _until_the_next(begin.event, events)))
 
     async def _turn_before(self, cluster: str, group: str, before: int) -> list[pb.Event]:
-        """The last event before that time which says whether the group served; none: nothing is known."""
+        """Return the last event before that time which says whether the group served, or nothing if there is none.
+
+        If two sites have recently run the group, the result has the last event of each.
+        """
         for _ in range(_PAGES):
             page = await self._events.story(cluster, Span(0, before), group, _PAGE, newest=True)
-            found = next((one.event for one in page if one.event.reason in TURNS), None)
-            if found is not None or len(page) < _PAGE:
-                return [found] if found is not None else []
+            found: dict[int, pb.Event] = {}
+            for event in (one.event for one in page if one.event.reason in TURNS):
+                found.setdefault(event.epoch // JUMP, event)
+            if found or len(page) < _PAGE:
+                return list(reversed(found.values()))
             before = page[-1].id
         return []
 
     async def records(
-        self, cluster: str, span: Span, serving: dict[str, bool], wanted: Callable[[str], bool]
+        self, cluster: str, span: Span, serving: dict[str, bool], epochs: dict[str, int], wanted: Callable[[str], bool]
     ) -> dict[str, Record]:
         """Of each ``wanted`` group of a cluster, those too that are gone. ``serving``: whether they do now."""
         observed = await self._observed(cluster, span)
@@ -78,17 +84,20 @@ class History:
         for group in sorted(group for group in found if group and wanted(group) and not is_seat(group)):
             events = [*await self._turn_before(cluster, group, span.begin), *found[group]]
             made[group] = await asyncio.to_thread(
-                record, events, span, gaps, serving.get(group), observed.get(group, ())
+                record, events, span, gaps, serving.get(group), observed.get(group, ()), epochs.get(group, 0)
             )
         return made
 
-    async def interruptions(self, cluster: str, group: str, span: Span, serves: bool | None) -> Sequence[Stretch]:
+    async def interruptions(
+        self, cluster: str, group: str, span: Span, serves: bool | None, epoch: int
+    ) -> Sequence[Stretch]:
         """When one group served nobody. ``serves``: whether it does now; None: nobody knows."""
         observed = await self._observed(cluster, span)
         story = await self._events.story(cluster, _extended(span, observed), group)
         events = [*await self._turn_before(cluster, group, span.begin), *(one.event for one in story)]
         gaps = await self._events.gaps(cluster, Span(0, span.end))
-        return (await asyncio.to_thread(record, events, span, gaps, serves, observed.get(group, ()))).interruptions
+        found = await asyncio.to_thread(record, events, span, gaps, serves, observed.get(group, ()), epoch)
+        return found.interruptions
 
     async def absences(self, cluster: str, node: str, span: Span) -> list[Stretch]:
         """When a node was not there."""

@@ -11,6 +11,7 @@ from hasys.manager.outages.tracker import Period, State
 from hasys.manager.past.events import Span
 from hasys.manager.past.moves import begins_a_move, in_trouble, lines_of, outage
 from hasys.manager.past.observations import reconcile
+from hasys.manager.past.splitbrain import without_masked_outages
 from hasys.v1 import objects_pb2 as pb
 
 FAILED = ("GroupFailed", "GroupBlocked")
@@ -62,10 +63,12 @@ def record(
     gaps: Iterable[tuple[int, int]] = (),
     serves_now: bool | None = None,
     observed: Sequence[Period] = (),
+    epoch_now: int = 0,
 ) -> Record:
     """``events``: of the group, in the order of their times, from the last turn before the span on. ``gaps``: times of
     which nothing is known. ``serves_now`` is what is known of a group without events. ``observed`` covers the times
-    in which the cluster could record no events."""
+    in which the cluster could record no events. ``epoch_now`` is the present epoch of the group, if it is known."""
+    events = without_masked_outages(events, _turns, epoch_now)
     begin = min([span.begin, *(_at(event) for event in events[:1])])
     found: list[Stretch] = []
     lines = {line.epoch: line for line in lines_of(events)}

@@ -76,7 +76,7 @@ class Figures:
         moves = await self._history.moves(Wanted((of_group(cluster.id, group),)), span, MOVES)
         now = news.view if news is not None else None
         serves = None if news is None else last_known_serving(cluster, news)
-        interruptions = await self._history.interruptions(cluster.id, group, span, serves)
+        interruptions = await self._history.interruptions(cluster.id, group, span, serves, now.epoch if now else 0)
         nodes = {*now.nodes, *now.hindered} if now is not None else set[str]()
         return sorted(nodes | {one.line.node for one in moves}), moves, list(interruptions)
 

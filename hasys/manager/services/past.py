@@ -141,7 +141,9 @@ class Past:
             spans.append(span)
             there = {news.view.name: news for news in cluster.picture.groups()}
             serving = {name: last_known_serving(cluster, news) for name, news in there.items()}
-            found = await self._history.records(cluster.id, span, serving, partial(_may_see, sees, cluster, there))
+            epochs = {name: news.view.epoch for name, news in there.items()}
+            wanted = partial(_may_see, sees, cluster, there)
+            found = await self._history.records(cluster.id, span, serving, epochs, wanted)
             response.groups.extend(availability(cluster.id, name, one) for name, one in found.items())
         if spans:
             getattr(response, "from").CopyFrom(stamp(min(span.begin for span in spans)))

@@ -10,6 +10,7 @@ from contextlib import suppress
 from hasys.config import Etcd as Access
 from hasys.config import NodeConfig
 from hasys.model.errors import HasysError, Refused
+from hasys.model.records import JUMP
 from hasys.store.etcd.client import Etcd, Tls
 from hasys.store.etcd.engine import EtcdEngine
 from hasys.store.etcd.keys import Names, Saved, after, at, delete, get, pieces_of, put
@@ -18,7 +19,7 @@ from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.held import ETCD, backup_of
 from hasys.store.machine import Machine
 from hasys.store.raft.membership import Membership
-from hasys.store.restore import JUMP, Backup, advanced, check_silent, members_of
+from hasys.store.restore import Backup, advanced, check_silent, members_of
 from hasys.v1 import store_pb2
 
 PATIENCE = 10.0

@@ -10,6 +10,7 @@ from contextlib import suppress
 
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
+from hasys.model.records import JUMP
 from hasys.model.timing import Timing, show
 from hasys.store.etcd import snapshots
 from hasys.store.etcd.appending import Appender
@@ -27,7 +28,6 @@ from hasys.store.listeners import Listeners
 from hasys.store.port import Applied, Authority, EngineStatus, StateMachine
 from hasys.store.raft.membership import Membership
 from hasys.store.raft.proposals import Proposals
-from hasys.store.restore import JUMP
 
 log = logging.getLogger(__name__)
 

@@ -37,6 +37,27 @@ def micros(at: float) -> int:
     return round((T0 + at) * 1e6)
 
 
+THERE = 10**9 + 2
+"""An epoch of a site that has taken over."""
+RIVAL = [web("GroupStopped", 100, THERE - 1), web("GroupRunning", 104, THERE, node="dr1")]
+
+
+@pytest.mark.parametrize(
+    ("events", "epoch", "down"),
+    [
+        (RIVAL, THERE, 4),
+        ([*RIVAL, web("GroupUnassigned", 200, 2, actor="admin"), web("GroupStopped", 201, 2)], THERE, 0),
+        ([*RIVAL, web("GroupUnassigned", 200, THERE + 1, actor="admin")], 1, 0),
+        ([*RIVAL, web("GroupStopped", 200, THERE + 1), web("GroupFailed", 300), web("GroupRunning", 310)], 1, 10),
+        ([*RIVAL, web("GroupStopped", 200, 2), web("GroupFailed", HOUR - 10, THERE)], THERE, 10),
+        ([RIVAL[0], web("GroupStopped", 200, 2), web("GroupRunning", 230, THERE)], THERE, 30),
+    ],
+    ids=["disaster", "first site yields", "second site yields", "later fault at home", "later fault there", "no rival"],
+)  # fmt: skip
+def test_while_two_sites_serve_a_group_is_down_only_if_neither_runs_it(events, epoch, down) -> None:
+    assert record([*RUNS, *events], Span(micros(0), micros(HOUR)), epoch_now=epoch).down == down * 10**6
+
+
 def told(found: Record) -> list[tuple[float, float, str, bool]]:
     """Begin, length, cause, planned."""
     return [

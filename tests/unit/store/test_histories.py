@@ -14,6 +14,7 @@ from hasys.api.schema import kinds
 from hasys.config import Member, NodeConfig
 from hasys.model.copyset import SITE
 from hasys.model.errors import Refused
+from hasys.model.records import JUMP
 from hasys.model.timing import PROFILES
 from hasys.store import histories
 from hasys.store.machine import Machine
@@ -22,7 +23,7 @@ from hasys.store.raft.engine import RaftEngine
 from hasys.store.raft.journal import JOURNAL, read_back
 from hasys.store.raft.membership import Membership
 from hasys.store.records import copies_of
-from hasys.store.restore import JUMP, restore
+from hasys.store.restore import restore
 from hasys.store.seed import note_behind
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

@@ -13,11 +13,12 @@ import pytest
 
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import Refused
+from hasys.model.records import JUMP
 from hasys.model.timing import PROFILES
 from hasys.store.machine import Machine
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.records import copies_of
-from hasys.store.restore import JUMP, Backup, advanced, managers_in, read_backup, restore, write_backup
+from hasys.store.restore import Backup, advanced, managers_in, read_backup, restore, write_backup
 from hasys.store.seed import seed
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
