@@ -46,7 +46,11 @@ def _with_start(episode: list[Period], events: Sequence[pb.Event]) -> list[Perio
     if not last.epoch:
         return episode
     reports = [_at(one) for one in events if one.reason in WELL and one.epoch == last.epoch]
-    reported = next((at for at in reports if first.begin <= at <= last.end + REACH), None)
+    candidates = [at for at in reports if first.begin <= at <= last.end + REACH]
+    # A report that precedes another permit describes a start that did not last, for example because of a reboot.
+    permits = (_at(one) for one in events if one.reason == "GroupPermitted" and one.epoch == last.epoch)
+    permitted = max((at for at in permits if at <= last.end), default=0)
+    reported = next((at for at in (*(at for at in candidates if at > permitted), *candidates)), None)
     if reported is None or _ran_until_moved(events, first.begin, reported):
         return [period for period in episode if not period.provisional]
     # A group that finishes starting without a majority is reported as running only when the majority is back. The

@@ -287,6 +287,25 @@ def test_a_gap_during_the_recovery_does_not_erase_the_outage(gap: str) -> None:
     assert observer.totals([event(3, "GroupRunning", 432, group="web", epoch=1)]) == _about(332)
 
 
+def test_a_start_that_is_reported_only_after_the_reboot_of_its_node_does_not_end_the_outage() -> None:
+    """The node lost power just after a failover. The next leader first records what the node had reported before."""
+    observer = Observer()
+    observer.run(1, with_majority(epoch=2, phase="FailingOver"))
+    observer.run(30)
+    observer.run(5, with_majority(term=2, epoch=2, phase="Starting"))
+    observer.run(100, with_majority(term=2, epoch=2))
+    app = objects.Key(kind="Application", group="web", name="app")
+    events = [
+        event(3, "FailoverStarted", 100, group="web", epoch=2),
+        event(4, "ResourceStarted", 101.6, about=app, epoch=2),
+        event(5, "GroupRunning", 131, group="web", epoch=2),
+        event(6, "GroupPermitted", 133, group="web", epoch=2),
+        event(7, "ResourceStarted", 136, about=app, epoch=2),
+        event(8, "GroupRunning", 136.1, group="web", epoch=2),
+    ]
+    assert observer.totals(events) == _about(36)
+
+
 def _version(status: api.StatusResponse, version: int) -> api.StatusResponse:
     status.resource_version = version
     return status
