@@ -333,7 +333,8 @@ class OutageTracker:
             or self._now - self._settling.setdefault(name, self._now) >= SETTLE
         ):
             # Under a two-node policy, a node can reboot and restart a group alone. Only a running manager notices that.
-            provisional = not (group.interrupted or group.restarting or (self._has_policy and self._resumed))
+            restarted = group.restarting and view.epoch == group.epoch  # a planned move proves no earlier outage
+            provisional = not (group.interrupted or restarted or (self._has_policy and self._resumed))
             for period in group.periods:
                 period.epoch, period.provisional = view.epoch, provisional and period.state is not State.UP
             last = group.periods[-1]

@@ -306,6 +306,21 @@ def test_a_start_that_is_reported_only_after_the_reboot_of_its_node_does_not_end
     assert observer.totals(events) == _about(36)
 
 
+def test_a_planned_move_just_after_a_gap_in_the_status_does_not_turn_the_gap_into_downtime() -> None:
+    observer = Observer("safe")
+    observer.run(4)
+    observer.run(1, with_majority(term=2, policy="safe"))
+    observer.run(1, with_majority(term=2, epoch=2, phase="Stopping", policy="safe"))
+    observer.run(10, with_majority(term=2, epoch=2, node="n2", policy="safe"))
+    app = objects.Key(kind="Application", group="web", name="app")
+    events = [
+        event(3, "MoveStarted", 105, group="web", epoch=2),
+        event(4, "ResourceStopped", 105.2, about=app, epoch=1),
+        event(5, "GroupRunning", 106, group="web", epoch=2),
+    ]
+    assert observer.totals(events) == _about(1)
+
+
 def _version(status: api.StatusResponse, version: int) -> api.StatusResponse:
     status.resource_version = version
     return status
