@@ -29,8 +29,8 @@ from hasys.resources.service import StartFailed
 
 LOOK = 0.2
 """Seconds between two looks."""
-PATIENCE = 1.0
-"""Seconds without a stream before the primary is asked why."""
+RECHECK = 1.0
+"""Seconds until the primary is asked why a standby does not stream, and until a failed step is retried."""
 TRIES = 3
 """Starts that fail in a row before it counts as broken."""
 STOP = 60.0
@@ -104,7 +104,7 @@ class Following:
                 await self._stop_elsewhere()
             except (OSError, SubprocessError, Temporary) as e:  # its disk is full, or hangs
                 self._here.become(State.STARTING, f"{self._here.cluster.data}: {e}")
-                await anyio.sleep(PATIENCE)
+                await anyio.sleep(RECHECK)
             except Unanswered as e:
                 self._here.server.session.close()  # it ends, or is busy: the next look knows
                 self._unanswered += 1
@@ -249,7 +249,7 @@ class Following:
             trouble = await remaking.copy(here, peer, there, trouble)
         if trouble:
             here.become(State.COPYING, f"{trouble}: from the start")
-            await anyio.sleep(PATIENCE)
+            await anyio.sleep(RECHECK)
             return
         if verdict.keep is Keep.WAL and verdict.commits:
             here.record("CommitsDropped", f"{verdict.commits} that nobody had confirmed; it follows {peer.name}")
@@ -290,7 +290,7 @@ class Following:
                 return
             self._follow(peer)
             self._typo_at = -typos.LOOK  # one may keep the server from reading that
-        if not await here.server.ready(self._on_recovery, PATIENCE):
+        if not await here.server.ready(self._on_recovery, RECHECK):
             await self._check_start(peer)
             self._streamed_at = anyio.current_time()  # nothing can stream yet
             return
@@ -341,7 +341,7 @@ class Following:
             there = await source.ask(here.cluster, peer, here.node, here.password)
             if await self._left(peer, there):
                 await here.server.stop(STOP)
-        elif not receiver and now > self._streamed_at + PATIENCE and peer is not None:  # a new one gets another look
+        elif not receiver and now > self._streamed_at + RECHECK and peer is not None:  # a new one gets another look
             self._streamed_at = now
             await self._ask_why(peer, max(seen["settled"], self._line), seen["replayed"], reached)
 
