@@ -14,6 +14,7 @@ from hasys.api.schema.kinds import Ref, copy, wrap
 from hasys.model import events
 from hasys.model.view import Group, View
 from hasys.placement import choice, destinations, directories
+from hasys.placement.conditions import condition_of
 from hasys.placement.decision import Event
 from hasys.store.machine import Machine
 from hasys.store.records import group_record, to_object
@@ -73,6 +74,18 @@ def _starts_after_move(group: Group) -> bool:
     return bool(group.record.starts_at) if a.stopped else bool(a.node) or not group.record.paused
 
 
+def _needs_node_at(site: str, group: Group, view: View) -> bool:
+    """Return whether the move must wait until the group could start on a node at the site."""
+    if group.has_data and not view.prepares_moves:
+        return True
+    if site != view.home:
+        return _starts_after_move(group)
+    # A move to the leading site only raises the cluster generation, so that the members of a site that has yielded can
+    # rejoin. A group that does not run here may be waiting for one of them.
+    holder = view.nodes.get(group.assignment.node)
+    return holder is not None and holder.site == site and not condition_of(holder, view).lost
+
+
 def waits_for(site: str, view: View, *, groups_run: bool, prepared: bool = False) -> Iterator[str]:
     """Yield one line for each group that prevents the move.
 
@@ -81,14 +94,13 @@ def waits_for(site: str, view: View, *, groups_run: bool, prepared: bool = False
     """
     for name, group in sorted(view.groups.items()):
         a = group.assignment
-        must_be_complete = _starts_after_move(group) or (group.has_data and not view.prepares_moves)
         if not groups_run and (a.node or a.before):
             yield f"{name} on {a.node or a.previous_node} has not stopped yet"
         elif group.moving and a.node:
             yield f"{name} is moving from {a.previous_node} to {a.node}"
         elif group.disk_in_use:
             yield f"{name} cannot leave {a.node} in order: {group.disk_in_use}"
-        elif must_be_complete and (why := missing(group, site, view, prepared=prepared)):
+        elif _needs_node_at(site, group, view) and (why := missing(group, site, view, prepared=prepared)):
             yield f"{name}: {why}"
 
 

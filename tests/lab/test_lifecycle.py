@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
+from random import Random
 
 import pytest
 
+from tests.lab.lifecycle import steps
 from tests.lab.lifecycle.runner import run
-from tests.lab.lifecycle.topologies import TOPOLOGIES
+from tests.lab.lifecycle.topologies import DR_NODE, DR_SITE, TOPOLOGIES
 from tests.lab.lifecycle.workloads import WORKLOADS
 from tests.lab.lifecycle.world import running_world
 
@@ -19,3 +21,15 @@ def test_no_kind_of_data_is_lost_by_offline_work_or_a_blackout() -> None:
     records = Path("out/lifecycle-witness")
     with running_world(TOPOLOGIES["witness"], list(WORKLOADS), print) as world:
         assert run(world, seed=1, script=script, records=records) == len(script) + 1
+
+
+@pytest.mark.deep
+def test_the_dr_site_can_yield_although_it_has_the_only_complete_replicas() -> None:
+    chance = Random(1)
+    with running_world(TOPOLOGIES["dr-site"], ["directory", "postgresql"], print) as world:
+        steps.restore(world, chance)
+        for workload in world.workloads:
+            assert world.command("n1", "switchover", workload.name, "--to", DR_NODE, "--timeout", "90s").status == 0
+        steps.restore(world, chance)
+        steps.split_and_yield(world, chance, DR_SITE)
+        steps.observe(world)

@@ -290,6 +290,11 @@ def disaster(world: World, chance: Random) -> None:
 def mistaken_recovery(world: World, chance: Random) -> None:
     """Only the WAN link is down, but the administrator declares a disaster. One of the sites then has to yield."""
     restore(world, chance)
+    split_and_yield(world, chance, chance.choice((DR_SITE, "n1")))
+
+
+def split_and_yield(world: World, chance: Random, yielding: str) -> None:
+    """Let the DR site take over while the first one still has a majority, then end the site ``yielding``."""
     began = time.monotonic()
     world.split_brains.append((began, float("inf")))
     _isolate(world, DR_NODE)
@@ -301,7 +306,9 @@ def mistaken_recovery(world: World, chance: Random) -> None:
     )
     _heal(world)
     eventually(lambda: "" if (s := world.status("n1")) and s["cluster"]["rival"] else "none", "no status named a rival")
-    world.command("n1", "site", "yield", chance.choice((DR_SITE, "n1")), "--yes", timeout=400)
+    if yielding == DR_SITE:  # The manager cannot learn what only that site served: its log is abandoned.
+        world.unreportable.update(w.name for w in replicated if "home" not in w.serving_sites(since))
+    world.command("n1", "site", "yield", yielding, "--yes", timeout=400)
     restore(world, chance)
     world.split_brains[-1] = began, time.monotonic()
 

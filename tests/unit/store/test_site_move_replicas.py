@@ -118,6 +118,21 @@ def test_a_directory_replica_that_missed_the_last_batch_prevents_the_move() -> N
     ]
 
 
+def test_a_blocked_group_does_not_prevent_the_move_by_which_its_node_rejoins() -> None:
+    """After `hasys site yield`, dr1 is lost until the first site has moved to itself."""
+    sites = TwoSites("n1", "n2", "dr1", active="dr1")
+    sites.directory("dr1", n1=20, n2=20)
+    sites.lost.add("dr1")
+    assert obstacles(sites, "", prepared=True) == obstacles(sites, "") == []
+    sites.stop()
+    assert list(waits_for("", sites.view(), groups_run=False)) == []
+    sites.take_over("n1", planned=True)
+    assert set(sites.record.directories.members) == {"dr1"}
+    assert starts_on(sites) == ""
+    sites.lost.clear()
+    assert starts_on(sites) == "dr1"
+
+
 def test_a_directory_replica_that_lags_far_behind_prevents_the_stop() -> None:
     sites = TwoSites("n1", "n2", "dr1")
     sites.directory("n1", "n2", dr1=600)
