@@ -7,6 +7,7 @@ only when the whole cluster is well again. Members that are upgraded at the same
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import shlex
 import subprocess
@@ -247,6 +248,19 @@ def _ask(config: NodeConfig) -> api.StatusResponse:
     return asyncio.run(ask())
 
 
+def _current_lease(config: NodeConfig, cluster: str) -> float:
+    """Return the lease duration in the Cluster object; node.yaml has only the one with which the cluster began."""
+
+    async def ask() -> float:
+        from hasys.api.client import Client, from_node_config
+        from hasys.api.schema.convert import timing_of
+
+        async with Client(replace(from_node_config(config), patience=_ANSWER)) as client:
+            return timing_of((await client.get("Cluster", cluster)).cluster.spec).ttl
+
+    return asyncio.run(ask())
+
+
 class Watched:
     """The cluster of a member, as it is before each step."""
 
@@ -257,8 +271,10 @@ class Watched:
         sleep: Callable[[float], None] = time.sleep,
         clock: Callable[[], float] = time.time,
         start: Callable[[], float] = _slowest_start,
+        lease: Callable[[NodeConfig, str], float] = _current_lease,
     ) -> None:
         self._config, self._ask, self._sleep, self._clock, self._start = config, ask, sleep, clock, start
+        self._lease = lease
         self._redundant: frozenset[str] = frozenset()
         """Groups that were redundant when this began, or became it since."""
         self._names: list[str] = []
@@ -296,9 +312,19 @@ class Watched:
         self._names = [node.name for node in now.nodes]
         why = trouble(now, self._redundant)
         self._redundant |= {group.name for group in now.groups if group.redundant}
-        if not why and serves and role == "guard" and self._start() > _START * self._config.seed_timing().ttl:
-            return f"programs start too slowly here for its lease ('systemctl restart {unit}' moves the groups first)"
-        return why
+        if why or not serves or role != "guard":
+            return why
+        try:
+            lease = self._lease(self._config, now.cluster.name)
+        except HasysError as fault:
+            return str(fault)
+        if (load_time := self._start()) > _START * lease:
+            return (
+                f"it needs {load_time:.2f} s to start, too long for the lease of {lease:g} s (apply a Cluster with "
+                f"'timing: {{ttl: {math.ceil(2 * load_time / _START)}s}}', or run 'systemctl restart {unit}', which "
+                "moves the groups first)"
+            )
+        return ""
 
 
 def trouble(now: api.StatusResponse, redundant: Collection[str]) -> str:

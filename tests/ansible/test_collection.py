@@ -151,6 +151,7 @@ def test_an_upgrade_replaces_one_node_after_the_other_and_no_packet_is_lost(
     person: Person, machines: dict[str, Machine], lab: Lab
 ) -> None:
     """All machines have the same program; its files are new."""
+    booted.lengthen_lease(machines["n1"], "shop", "env", "-u", "HASYS_CONTEXT", *hasys_command())
     os.utime(ROOT / "hasys/__init__.py")
     before = {name: set(machines[name].processes("store")) for name in person.hosts}
     probe = lab.probe(VIP)

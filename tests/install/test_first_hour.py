@@ -12,8 +12,10 @@ import pytest
 
 from hasys.lab.instruments import Probe
 from tests.install import typed, yard
+from tests.install.bare import SHELL
 from tests.install.traces import traces
 from tests.install.yard import SERVERS, Yard
+from tests.lab import booted
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
 
@@ -67,6 +69,7 @@ def test_the_page_is_back_within_the_bound_when_its_server_loses_power(stage: St
 
 def test_a_newer_package_replaces_what_runs_on_every_machine_and_no_packet_is_lost(stage: Stage, newer: Path) -> None:
     active = stage.yard.settled("web")["active"]
+    booted.lengthen_lease(stage.yard.machines["n1"].machine, "shop", *SHELL[:-2], "hasys")
     changed = "/etc/systemd/system/hasys-shop-n2-agent.service.d"  # as by 'systemctl edit'; it goes with the rest below
     stage.yard.machines["n2"].type(f"mkdir {changed} && printf '[Service]\\nNice=1\\n' >{changed}/override.conf")
     probe = stage.yard.lab.probe(ADDRESS)

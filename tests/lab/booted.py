@@ -12,7 +12,7 @@ from hasys.lab.booted import DOWN, boot
 from hasys.lab.machine import Machine
 from tests.lab.watched import Cluster, Lab
 
-__all__ = ["DOWN", "bare", "boot", "or_skip", "start", "wait_booted"]
+__all__ = ["DOWN", "bare", "boot", "lengthen_lease", "or_skip", "start", "wait_booted"]
 
 
 @contextmanager
@@ -40,3 +40,12 @@ def wait_booted(machine: Machine) -> None:
     """Wait until systemd takes orders."""
     with or_skip():
         booted.wait_booted(machine)
+
+
+def lengthen_lease(machine: Machine, cluster: str, *hasys: str) -> None:
+    """Apply a lease of 3 s, as the manual advises for an upgrade on slow machines. ``hasys`` is the command.
+
+    The guard of a lab machine needs about 0.3 s to start, which is the limit for the default lease.
+    """
+    manifest = f"apiVersion: hasys/v1\nkind: Cluster\nmetadata: {{name: {cluster}}}\nspec: {{timing: {{ttl: 3s}}}}\n"
+    machine.run(*hasys, "apply", "-f", "-", feed=manifest)

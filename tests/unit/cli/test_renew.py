@@ -36,7 +36,7 @@ class Days:
     """A wall clock that only sleeping moves, and a cluster that follows a script."""
 
     def __init__(self, *answers: api.StatusResponse | Exception) -> None:
-        self.now, self.answers, self.start = 0.0, list(answers), 0.1
+        self.now, self.answers, self.start, self.lease = 0.0, list(answers), 0.1, 1.1
 
     def ask(self, config: object) -> api.StatusResponse:
         answer = self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
@@ -48,7 +48,8 @@ class Days:
         self.now += seconds
 
     def watched(self, folders: Path) -> Watched:
-        return Watched(load(folders / "n1"), self.ask, self.sleep, lambda: self.now, lambda: self.start)
+        config = load(folders / "n1")
+        return Watched(config, self.ask, self.sleep, lambda: self.now, lambda: self.start, lambda *_: self.lease)
 
 
 def test_members_begin_their_steps_at_different_times() -> None:
@@ -89,11 +90,20 @@ def test_a_cluster_that_does_not_get_well_keeps_the_version_before(folders: Path
         Days(_status(n2="Lost")).watched(folders).wait("store")
 
 
+def test_the_start_time_of_the_guard_is_compared_with_the_current_lease(folders: Path) -> None:
+    cluster = Days(_status())
+    cluster.start, cluster.lease = 0.25, 0.5
+    with pytest.raises(TimedOut, match=r"lease of 0.5 s \(apply a Cluster with 'timing: \{ttl: 2s\}'"):
+        cluster.watched(folders).wait("guard")
+    cluster.start, cluster.lease = 0.5, 2.0
+    cluster.watched(folders).wait("guard")
+
+
 def test_a_guard_that_would_be_back_after_its_lease_is_not_ended_where_groups_run(folders: Path) -> None:
     busy = Days(_status())
     busy.start = 0.8
     busy.watched(folders).wait("store")
-    with pytest.raises(TimedOut, match=r"'systemctl restart hasys-demo-n1\.service' moves the groups first"):
+    with pytest.raises(TimedOut, match=r"'systemctl restart hasys-demo-n1\.service', which moves the groups first"):
         busy.watched(folders).wait("guard")
     elsewhere = _status()
     elsewhere.groups[0].active = "n2"
