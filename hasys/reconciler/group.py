@@ -183,6 +183,7 @@ class GroupReconciler:
             if not self._stop_all(force=True) and not leave_what_stays(self._units.values()):
                 return None  # what an older epoch left goes first
             self._begin(wanted)
+        self._restarts = self._restarts and any(unit.present for unit in self._units.values())
         await self._match_units(wanted)
         self._shared.copies.forget(self.name)
         if self._told is None:
@@ -191,7 +192,6 @@ class GroupReconciler:
         await self._clients.route_local(self._units.values(), retrying=wanted.attempt != self._attempt)
         self._retry(wanted)
         again: float | None = None
-        self._restarts = self._restarts and any(unit.present for unit in self._units.values())
         if wanted.run and not self._restarts:
             again = await self._advance(waits=wanted.waits)
         else:
@@ -238,7 +238,7 @@ class GroupReconciler:
                     del self._units[name]
                 elif name not in needed:
                     unit.stop(force=False)
-            elif unit.gone and wanted.run:
+            elif unit.gone and wanted.run and not self._restarts:  # A new unit could adopt something and stop again.
                 del self._units[name]  # a changed one stopped: made anew below
             elif not unit.stopping and kept.metadata.generation != unit.resource.metadata.generation:
                 self._respec(unit, kept)

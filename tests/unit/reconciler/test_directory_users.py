@@ -19,6 +19,7 @@ from hasys.reconciler.copyworker import Kept
 from hasys.reconciler.directories import DirectoriesHere
 from hasys.resources import served
 from hasys.resources.cgroup import Cgroup
+from hasys.resources.elsewhere import Elsewhere
 from hasys.resources.output import Outputs
 from hasys.resources.port import Driver, Surroundings
 from hasys.resources.replicated_directory import ReplicatedDirectory
@@ -42,6 +43,8 @@ class FakeWorker:
         w.machine = replace(w.machine, driver=self._driver)
 
     def _driver(self, resource: Resource, around: Surroundings) -> Driver:
+        if resource.metadata.name == "remote":
+            return Elsewhere(around, ["dr1"])
         if not isinstance(resource, pb.ReplicatedDirectory):
             return self._world.driver(resource, around)
         home = Home(around.place, Cgroup(Path("/cg")), Cgroup(Path("/cg")), self._world.records, Outputs(Path("/o")))
@@ -106,6 +109,17 @@ async def test_a_retry_after_the_worker_died_restarts_the_programs_with_the_dire
         w.put(group(attempt=1))
         assert await actions(w) == ["stop site", "stop db", "unmount", "mount", "start db", "start site"]
         assert not [said for said in w.cluster.said("data") if said.startswith("Failed")], "it would count again"
+
+
+async def test_a_resource_of_another_node_does_not_hold_up_the_restart(tmp_path: Path) -> None:
+    """Such a resource is always found running, like the virtual IP of a DR site."""
+    async with world(tmp_path) as w:
+        worker = FakeWorker(w)
+        await start(w, app("remote", after=["site"]))
+        worker.died.set()
+        await actions(w)
+        w.put(group(attempt=1))
+        assert await actions(w) == ["stop site", "stop db", "unmount", "mount", "start db", "start site"]
 
 
 async def test_a_retry_of_a_directory_that_was_never_mounted_leaves_other_programs_running(tmp_path: Path) -> None:
