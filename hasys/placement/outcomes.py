@@ -189,11 +189,12 @@ def _retreat(draft: Draft, name: str, seen: str) -> Verdict:
         if group.owner:
             return Phase.FAILED, f"{seen}; it is tried again, later each time"
         return Phase.FAILED, f"{seen}; no other node is left to try, it is tried again with back-off{gates}"
-    if calm:
-        _retry(draft, name, seen, without=[holder])
-    else:
+    if not calm:
         _retry(draft, name, "the back-off time passed")
-    return None
+        return None
+    _retry(draft, name, seen, without=[holder])
+    # From Running the phase would become Degraded, which means that the group serves.
+    return (Phase.FAILED, f"{seen}; tried again soon") if draft.groups[name].assignment.node == holder else None
 
 
 def _evade(draft: Draft, name: str, seen: str) -> Verdict:
