@@ -267,7 +267,8 @@ class ApiServer:
                 if path == STATUS_GET and self._alone():
                     call = Call(self.caller(context), context.time_remaining())
                     status = await serve(api_pb2.StatusRequest.FromString(request), call)
-                    return status.SerializeToString()
+                    if self._alone():  # Otherwise a leader has appeared while the status was built.
+                        return status.SerializeToString()
                 self._check_member()
                 if (stale := stale_request(method, request)) is not None:
                     found = await serve(stale, Call(self.caller(context), context.time_remaining()))
@@ -288,9 +289,9 @@ class ApiServer:
                     call = Call(self.caller(context), context.time_remaining())
                     assert self._alone_status.stream is not None
                     async for answer in self._alone_status.stream(api_pb2.StatusRequest.FromString(request), call):
-                        yield answer.SerializeToString()
-                        if not self._alone():
+                        if not self._alone():  # This answer would show a majority and no group that runs.
                             raise Unavailable("there is a leader again: ask anew")
+                        yield answer.SerializeToString()
                 self._check_member()
                 async for item in self._forwarder.stream(path, request, self._passed_on(path, context), context):
                     yield item

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 from hasys.api.client import Client, Context
@@ -105,7 +106,7 @@ async def running(folder: Path, names: tuple[str, ...] = NAMES) -> AsyncIterator
         engine.join(shared)
         engine.elect(names[0])
         config = node_config(folder, spec.name, specs, authority.issue(spec.name, "node"))
-        members[spec.name] = TestMember(ApiServer(config, engine, machine, hub, _status), engine)
+        members[spec.name] = TestMember(ApiServer(config, engine, machine, hub, partial(_status, engine)), engine)
     cluster = Cluster(authority, machine, hub, members, specs)
     seed(shared, machine, tuple(replace(m, addresses=(*m.addresses, f"10.77.0.{i}")) for i, m in enumerate(specs, 1)))
     async with cluster.stack:
@@ -133,6 +134,8 @@ def seed(engine: MemoryEngine, machine: Machine, members: tuple[Member, ...]) ->
     engine.apply_now(store_pb2.Command(id="seed", actor="test", mutations=mutations).SerializeToString())
 
 
-def _status(answer: api_pb2.StatusResponse, group: str) -> Iterator[None]:
-    answer.cluster.name = "demo"
+def _status(engine: MemoryEngine, answer: api_pb2.StatusResponse, group: str) -> Iterator[None]:
+    answer.cluster.name, answer.cluster.leader = "demo", engine.status().leader or ""
+    if engine.authority() is not None:
+        answer.cluster.commits.SetInParent()
     yield

@@ -62,6 +62,19 @@ async def test_the_status_is_told_by_whoever_is_asked(leaderless: Cluster) -> No
     assert (await anext(client.watch_status())).cluster.name == "demo"
 
 
+async def test_a_watch_does_not_show_a_leader_together_with_the_stored_state(leaderless: Cluster) -> None:
+    """A follower's own status calls every group Blocked. In a cluster with a leader, that would read as an outage."""
+    client = await leaderless.client("admin", "admin", "n2")
+    watch = client.watch_status()
+    await anext(watch)
+    leaderless.elect("n1")
+    async with asyncio.timeout(20):
+        while not (status := await anext(watch)).cluster.leader:
+            pass
+    await watch.aclose()
+    assert status.cluster.HasField("commits"), "only the leader reports these"
+
+
 async def test_a_server_with_a_majority_is_preferred_to_one_without(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
