@@ -28,13 +28,16 @@ pytestmark = [
 TTL = PROFILES["wan"].ttl
 SLACK = 3.0
 """Seconds that emulation may cost between an event in a guest and what is seen of it outside."""
-_OURS = """for p in /proc/[0-9]*; do case "$(readlink $p/exe)" in */python3*)
-  line=$(tr '\\0' ' ' <$p/cmdline); case "$line" in *guest-agent*) ;; *) {}; esac;; esac; done; true"""
-FREEZE = _OURS.format("kill -STOP ${p#/proc/}")
+_OURS = """pids=; for p in /proc/[0-9]*; do case "$(readlink $p/exe)" in */python3*)
+  case "$(tr '\\0' ' ' <$p/cmdline)" in *guest-agent*) ;; {}) pids="$pids ${{p#/proc/}}";; esac;; esac; done"""
+"""Sets ``pids`` to the matching processes of hasys. In an emulated guest the search can outlast the watchdog, so no
+signal is sent before it is over."""
+FREEZE = _OURS.format("*") + "; kill -STOP $pids; true"
 """Every process of hasys in a guest, and of no one else."""
-GUARDLESS = _OURS.format(
-    'case "$line" in *" node run "*) kill -STOP ${p#/proc/};; *" guard run "*) kill -9 ${p#/proc/};; esac'
-)
+GUARDLESS = "; ".join((
+    _OURS.format('*" node run "*'), "supervisor=$pids",
+    _OURS.format('*" guard run "*'), "kill -STOP $supervisor; kill -9 $pids; true",
+))  # fmt: skip
 """Its supervisor frozen, its guard killed."""
 STATUS = (
     "python3 -c 'import socket; s = socket.socket(socket.AF_UNIX);"
