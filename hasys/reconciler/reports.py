@@ -58,16 +58,18 @@ class Reports:
     def _progress(self, unit: Unit, epoch: int) -> None:
         """Events for what matters in a history: it runs, it failed."""
         condition = unit.driver.condition
-        if unit.stopping or unit.told_state is condition.state:
+        is_restart = unit.told_state is State.RUNNING and condition.restarts > unit.told_restarts
+        if unit.stopping or (unit.told_state is condition.state and not is_restart):
             return
-        if condition.state is State.RUNNING and not condition.restarts:
+        if condition.state is State.RUNNING:
             reason = "ResourceAdopted" if unit.adopted and unit.told_state is None else "ResourceStarted"
         elif condition.state is State.FAILED:
             reason = "ResourceFailed"
         else:
             return
-        unit.told_state = condition.state
-        self._shared.reporter.event(reason, ref_of(unit.resource), epoch, condition.message, unit.took)
+        unit.told_state, unit.told_restarts = condition.state, condition.restarts
+        took = None if is_restart and condition.state is State.RUNNING else unit.took  # It counts from the first start.
+        self._shared.reporter.event(reason, ref_of(unit.resource), epoch, condition.message, took)
 
     def fenced(self, epoch: int) -> None:
         """The guard took down what the store still assigns to us: it waits for a newer epoch."""

@@ -11,6 +11,7 @@ from hasys.manager.outages.tracker import Period, State
 from hasys.manager.past.events import Span
 from hasys.manager.past.moves import begins_a_move, in_trouble, lines_of, outage
 from hasys.manager.past.observations import reconcile
+from hasys.manager.past.restarts import restart_periods
 from hasys.manager.past.splitbrain import without_masked_outages
 from hasys.v1 import objects_pb2 as pb
 
@@ -80,7 +81,7 @@ def record(
             before = serves_now
         found += _stretches(own, piece, before, lines)
     found = _with_gaps(found, Span(begin, span.end))
-    for period in reconcile(observed, events):
+    for period in (*restart_periods(events, _turns, span.end), *reconcile(observed, events)):
         found = _overlay(found, period)
     clipped = [
         replace(one, begin=max(one.begin, span.begin), end=min(one.end, span.end))

@@ -394,6 +394,8 @@ class World:
         """What its programs say of servers behind them, as a load balancer does."""
         self.dirty: dict[str, float] = {}
         """Name of a disk -> seconds that it takes to write back."""
+        self.drivers: dict[str, FakeDriver] = {}
+        """The latest driver of each application."""
         self.guard = FakeGuard(self.log)
         self.addresses = FakeAddresses(self.log)
         self.mounts = FakeMounts(self.log)
@@ -436,7 +438,8 @@ class World:
         if isinstance(resource, pb.PostgreSQL):
             home = Home(around.place, Cgroup(Path("/cg")), Cgroup(Path("/cg")), self.records, Outputs(Path("/o")))
             return PostgreSQL(around, resource.spec, home, self.kept.of(resource))
-        return FakeDriver(around, self)
+        self.drivers[around.place.name] = driver = FakeDriver(around, self)
+        return driver
 
     async def _open(self, cluster: str, home: Home, *told: object) -> Copy:
         if self.missing is not None:

@@ -19,6 +19,7 @@ from hasys.reconciler.cache import Cache
 from hasys.reconciler.cluster import Batch
 from hasys.reconciler.runtime import RESYNC
 from hasys.resources.addresses import Held
+from hasys.resources.port import State
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.reconciler.fakes import World, app, deleting, group, vip, world
@@ -178,6 +179,20 @@ async def test_an_address_put_on_the_standby_by_hand_is_removed_with_an_event(tm
         await settle()
         assert w.held == []
         assert w.cluster.events() == ["ForeignAddressRemoved"]
+
+
+async def test_the_end_of_a_restart_in_place_is_an_event(tmp_path: Path) -> None:
+    async with world(tmp_path) as w:
+        w.put(group(), app())
+        w.permit("web", 1)
+        await settle(5)
+        for restarts in (1, 2):
+            w.drivers["app"].become(State.STARTING, restarts=restarts)
+            await settle(5)
+            assert w.cluster.events().count("ResourceStarted") == restarts
+            w.drivers["app"].become(State.RUNNING)
+            await settle(5)
+            assert w.cluster.events().count("ResourceStarted") == restarts + 1
 
 
 async def test_an_address_deleted_by_hand_is_put_back_and_announced(tmp_path: Path) -> None:
