@@ -18,7 +18,7 @@ from random import Random
 from hasys.lab.cluster import runs
 from hasys.lab.feed import Status
 from hasys.lab.shell import LabError, until
-from tests.lab.lifecycle import checks, reports
+from tests.lab.lifecycle import checks, fileserver, reports
 from tests.lab.lifecycle.checks import Violation, eventually
 from tests.lab.lifecycle.topologies import DR_NODE, DR_SITE
 from tests.lab.lifecycle.workloads import Directory, PostgreSQL, Volume, Workload
@@ -29,6 +29,7 @@ BOOT_TIME = 2.0
 the changes of other programs from its own last ones by their time."""
 _OFFLINE_NUMBERS = 9 * 10**9
 _ANNOUNCED = re.compile(r"(\w+) starts [^;\n]*; (?:lost is everything after (\S+ \S+) UTC|.*unknown amount)")
+_PROGRAMS = ("store", "agent", "guard", "hasys.directories", "postgres", fileserver.__file__)
 _HEALTHY_REPLICAS = {"Primary", "Writing", "InStep", "Following"}
 
 
@@ -91,7 +92,7 @@ def power_on(world: World, chance: Random) -> None:
 
 @_step(3, _has_terminal)
 def kill_process(world: World, chance: Random) -> None:
-    node, role = _terminal(world, chance), chance.choice(("store", "agent", "guard", "hasys.directories", "postgres"))
+    node, role = _terminal(world, chance), chance.choice(_PROGRAMS)
     world.log(f"    kill {role} on {node}")
     with suppress(LabError):  # Not every node runs every program.
         world.cluster.machine(node).kill(role)
