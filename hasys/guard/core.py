@@ -324,6 +324,10 @@ class Guard:
             self._replace_plan(plan, known)
         self.muted.discard(group)
         state, effects = self.parts.keeper.plan(group, plan.epoch, plan.version, self.now())
+        gained = known is not None and _addresses(plan) - _addresses(known.plan)
+        if gained and state == "permitted" and not any(isinstance(effect, lease.Permit) for effect in effects):
+            # This version was permitted before, and the keeper permits each version only once.
+            effects.append(lease.Permit(group, plan.epoch, plan.version, self.parts.keeper.holdings()[group].until))
         self.apply(effects, asked=group)
         return self.permitted(group, plan.epoch) if state == "permitted" else state
 
@@ -337,8 +341,8 @@ class Guard:
         self.ledger.remember(book)
         try:
             self.gatekeeper.sync()
-            kept = {e.address for e in plan.entries if isinstance(e, AnyAddress)}
-            self.gatekeeper.mute(plan.group, {e.address for e in dropped if isinstance(e, AnyAddress)} - kept)
+            silent = {e.address for e in dropped if isinstance(e, AnyAddress)} - _addresses(plan)
+            self.gatekeeper.mute(plan.group, silent)
         except (Refused, GateFailed) as e:
             self.ledger.save(before)
             raise Refused(str(e)) from None
@@ -410,3 +414,7 @@ class Guard:
         self.apply(self.parts.keeper.released(group, epoch, self.now()))
         self.tick()
         return []
+
+
+def _addresses(plan: Plan) -> set[str]:
+    return {entry.address for entry in plan.entries if isinstance(entry, AnyAddress)}

@@ -70,6 +70,15 @@ def test_a_plan_is_durable_and_gated_before_anything_is_permitted(bench: Bench) 
     assert bench.gate.held == {}
 
 
+def test_an_address_that_returns_to_a_permitted_plan_is_reachable(bench: Bench) -> None:
+    """The version of a plan stays the same when, for example, the conflict that excluded an address has ended."""
+    hold(bench)
+    assert bench.guard.plan(replace(PLAN, entries=(APP,))) == "permitted"
+    assert bench.gate.held == {"web": set()}
+    assert bench.guard.plan(PLAN) == "permitted"
+    assert bench.gate.held == {"web": {IP.address}}
+
+
 def test_a_push_of_the_leader_lets_the_address_speak_and_tells_the_agent(bench: Bench) -> None:
     bench.guard.plan(PLAN)
     bench.grant(web=(1, 7))
