@@ -291,7 +291,7 @@ class GroupReconciler:
 
     async def _tell_plan(self, wanted: Wish) -> None:
         """Before any effect: the guard has on disk what it must undo."""
-        units = [u for u in self._units.values() if not u.gone]
+        units = [u for u in self._units.values() if self._restarts or not u.gone]
         entries = entries_of(units) + left_by_commands(self._shared.cache, self._shared.leftovers, self.name)
         patience = unmount_time(self._shared.cache.resources(self.name).values())
         plan = Plan(self.name, wanted.epoch, wanted.version, entries, PATIENCE if patience is None else patience)
