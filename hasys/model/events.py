@@ -49,6 +49,8 @@ _ROWS = (
     Reason("FirstAnswer", N, "monitor {resource} got the first answer on {node}", timed=True),
     Reason("GroupRunning", N, "{group} runs on {node}", timed=True),
     Reason("GroupDegraded", W, "{group} is degraded on {node}: {cause}", timed=True),
+    Reason("GroupInterrupted", N, "{group} is interrupted on {node}: {cause}"),
+    Reason("GroupRestored", N, "{group} is no longer interrupted on {node}"),
     Reason("RedundancyLost", W, "{group} runs on {node} alone: {cause}", timed=True),
     Reason("RedundancyBack", N, "{group} on {node} is redundant again", timed=True),
     Reason("GroupFailed", C, "{group} failed: {cause}", timed=True),

@@ -18,6 +18,7 @@ from hasys.groupstates import GroupState
 from hasys.guard.entries import AnyAddress
 from hasys.guard.protocol import PATIENCE, Plan
 from hasys.model.errors import HasysError
+from hasys.model.farms import is_seat
 from hasys.model.lines import about
 from hasys.placement import flow
 from hasys.placement.flow import Step
@@ -92,6 +93,8 @@ class GroupReconciler:
         about(self.name, self._epoch)
         again = await self._reconcile()
         self.serving = self._epoch if self._came_up() else 0
+        if self.serving and not is_seat(self.name):
+            self._reports.interruptions(self._epoch, self._units)
         self._record_state()
         await self._clients.welcome(self._epoch if self._runs else 0, self._units.values())
         return PERMIT_AGAIN if again is None and self._failed_directories() else again

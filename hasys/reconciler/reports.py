@@ -25,6 +25,9 @@ class Reports:
         self._shared = shared
         self._fenced = 0
         """Newest epoch that an event says was fenced."""
+        self._served: tuple[int, set[str]] = 0, set()
+        """The epoch at which the group has served here, and the required resources that have run in it."""
+        self._is_interrupted = False
 
     def due(self, epoch: int, units: Mapping[str, Unit]) -> bool:
         """Has this node something to say of a group that it was not permitted to begin yet? What it said before it was
@@ -55,21 +58,47 @@ class Reports:
                 condition = replace(condition, message="waiting for the guard's permit")
             self._resource(resource, condition, epoch, generation=unit.resource.metadata.generation)
 
+    def interruptions(self, epoch: int, units: Mapping[str, Unit]) -> None:
+        """Record when a required resource stops running while the group stays on this node, and when all run again.
+
+        The leader shows only the phase Degraded then. Call this once the group has come up at ``epoch``.
+        """
+        if self._served[0] != epoch:
+            self._served, self._is_interrupted = (epoch, set()), False
+        required = {
+            name: units[name]
+            for name, resource in self._shared.cache.resources(self._group).items()
+            if name in units and resource.spec.on_start_failure != pb.Continue
+            and not resource.metadata.HasField("deleting")
+        }  # fmt: skip
+        have_run = self._served[1]
+        have_run.intersection_update(required)
+        have_run.update(name for name, unit in required.items() if unit.up)
+        down = [name for name in sorted(have_run) if not required[name].up]
+        if bool(down) == self._is_interrupted:
+            return
+        self._is_interrupted, group = bool(down), Ref("Group", "", self._group)
+        if down:
+            condition = required[down[0]].driver.condition
+            state = State.STOPPING if required[down[0]].stopping else condition.state
+            cause = f"{down[0]} is {state.value}" + (f": {condition.message}" if condition.message else "")
+            self._shared.reporter.event("GroupInterrupted", group, epoch, cause)
+        else:
+            self._shared.reporter.event("GroupRestored", group, epoch, "")
+
     def _progress(self, unit: Unit, epoch: int) -> None:
         """Events for what matters in a history: it runs, it failed."""
         condition = unit.driver.condition
-        is_restart = unit.told_state is State.RUNNING and condition.restarts > unit.told_restarts
-        if unit.stopping or (unit.told_state is condition.state and not is_restart):
+        if unit.stopping or unit.told_state is condition.state:
             return
-        if condition.state is State.RUNNING:
+        if condition.state is State.RUNNING and not condition.restarts:
             reason = "ResourceAdopted" if unit.adopted and unit.told_state is None else "ResourceStarted"
         elif condition.state is State.FAILED:
             reason = "ResourceFailed"
         else:
             return
-        unit.told_state, unit.told_restarts = condition.state, condition.restarts
-        took = None if is_restart and condition.state is State.RUNNING else unit.took  # It counts from the first start.
-        self._shared.reporter.event(reason, ref_of(unit.resource), epoch, condition.message, took)
+        unit.told_state = condition.state
+        self._shared.reporter.event(reason, ref_of(unit.resource), epoch, condition.message, unit.took)
 
     def fenced(self, epoch: int) -> None:
         """The guard took down what the store still assigns to us: it waits for a newer epoch."""

@@ -39,8 +39,6 @@ class Unit:
         self.prepared = False
         self.told_state: State | None = None
         """The state that the last event spoke of."""
-        self.told_restarts = 0
-        """The number of restarts in place at that event."""
         self._begun = 0.0
         """When the present start, or stop, began."""
         self._force = False

@@ -13,6 +13,7 @@ from hasys.manager.past.events import Events, Kept, Span
 from hasys.manager.past.interruptions import LEAVES, RETURNS, TURNS, Record, Stretch, absences, record
 from hasys.manager.past.moves import begins_a_move
 from hasys.manager.past.observations import REACH
+from hasys.manager.past.restarts import RELATIVE
 from hasys.manager.past.words import Wanted, Word, group_of, mark
 from hasys.model.farms import is_seat
 from hasys.model.records import JUMP
@@ -57,19 +58,23 @@ class History:
         return Moved(begin.id, cluster, timeline(begin.event, _until_the_next(begin.event, events)))
 
     async def _turn_before(self, cluster: str, group: str, before: int) -> list[pb.Event]:
-        """Return the last event before that time which says whether the group served, or nothing if there is none.
+        """Return the last events before that time which say whether the group served, or nothing if there is none.
 
-        If two sites have recently run the group, the result has the last event of each.
+        If two sites have recently run the group, the result has the last events of each.
         """
+        found: list[pb.Event] = []
+        settled: set[int] = set()
         for _ in range(_PAGES):
             page = await self._events.story(cluster, Span(0, before), group, _PAGE, newest=True)
-            found: dict[int, pb.Event] = {}
             for event in (one.event for one in page if one.event.reason in TURNS):
-                found.setdefault(event.epoch // JUMP, event)
-            if found or len(page) < _PAGE:
-                return list(reversed(found.values()))
+                if (history := event.epoch // JUMP) not in settled:
+                    found.append(event)
+                if event.reason not in RELATIVE:
+                    settled.add(history)
+            if settled or len(page) < _PAGE:
+                break
             before = page[-1].id
-        return []
+        return found[::-1]
 
     async def records(
         self, cluster: str, span: Span, serving: dict[str, bool], epochs: dict[str, int], wanted: Callable[[str], bool]

@@ -6,21 +6,21 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from hasys.api.schema.timeline import BEFORE, WELL, Timeline
+from hasys.api.schema.timeline import BEFORE, Timeline
 from hasys.manager.outages.tracker import Period, State
 from hasys.manager.past.events import Span
 from hasys.manager.past.moves import begins_a_move, in_trouble, lines_of, outage
 from hasys.manager.past.observations import reconcile
-from hasys.manager.past.restarts import restart_periods
+from hasys.manager.past.restarts import INTERRUPTED, RESTORED, SERVING, with_valid_interruptions
 from hasys.manager.past.splitbrain import without_masked_outages
 from hasys.v1 import objects_pb2 as pb
 
 FAILED = ("GroupFailed", "GroupBlocked")
-DOWN = (*FAILED, "GroupStopped", "GroupUnassigned")
+DOWN = (*FAILED, INTERRUPTED, "GroupStopped", "GroupUnassigned")
 GONE = "GroupDeleted"
 LEAVES, RETURNS = ("NodeLost", "NodeStopped"), "NodeReady"
 """Reasons with which a node goes, and is there again."""
-TURNS = (*WELL, *DOWN, GONE, "GroupAssigned", "FailoverStarted", "MoveStarted", "RestartOnNode", "OathAdopted")
+TURNS = (*SERVING, *DOWN, GONE, "GroupAssigned", "FailoverStarted", "MoveStarted", "RestartOnNode", "OathAdopted")
 """Reasons after which a group serves, or does not."""
 
 
@@ -69,7 +69,7 @@ def record(
     """``events``: of the group, in the order of their times, from the last turn before the span on. ``gaps``: times of
     which nothing is known. ``serves_now`` is what is known of a group without events. ``observed`` covers the times
     in which the cluster could record no events. ``epoch_now`` is the present epoch of the group, if it is known."""
-    events = without_masked_outages(events, _turns, epoch_now)
+    events = without_masked_outages(with_valid_interruptions(events, _turns), _turns, epoch_now)
     begin = min([span.begin, *(_at(event) for event in events[:1])])
     found: list[Stretch] = []
     lines = {line.epoch: line for line in lines_of(events)}
@@ -81,7 +81,7 @@ def record(
             before = serves_now
         found += _stretches(own, piece, before, lines)
     found = _with_gaps(found, Span(begin, span.end))
-    for period in (*restart_periods(events, _turns, span.end), *reconcile(observed, events)):
+    for period in reconcile(observed, events):
         found = _overlay(found, period)
     clipped = [
         replace(one, begin=max(one.begin, span.begin), end=min(one.end, span.end))
@@ -166,7 +166,7 @@ def _stretches(
 
     for event in turns:
         at = _at(event)
-        if event.reason in WELL or event.reason == "OathAdopted":
+        if event.reason in SERVING or event.reason == "OathAdopted":
             if not now.serves:
                 turn(at, serves=True)
         elif event.reason == GONE:
@@ -188,7 +188,7 @@ def _turns(event: pb.Event) -> bool:
 
 def _before(event: pb.Event) -> bool | None:
     """Whether the group served before the first that is known of it."""
-    if event.reason in ("GroupAssigned", "GroupRunning"):
+    if event.reason in ("GroupAssigned", "GroupRunning", RESTORED):
         return None
     return event.reason != "OathAdopted" or None
 

@@ -13,7 +13,7 @@ PARTS = (
     "GroupGranted", "GroupPermitted", "ResourceStarted", "ResourceAdopted", "FirstAnswer",
 )  # fmt: skip
 """Reasons of which timelines are made."""
-_COURSE = frozenset((*PARTS, "GroupStopped", "GroupUnassigned", "GroupDeleted", "ResourceRestarted"))
+_COURSE = frozenset((*PARTS, "GroupStopped", "GroupUnassigned", "GroupDeleted", "GroupInterrupted", "GroupRestored"))
 
 
 def story_of(event: pb.Event) -> str | None:

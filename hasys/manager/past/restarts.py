@@ -1,58 +1,39 @@
-"""Finds the downtime of resources that crashed and were restarted on the same node. Pure.
+"""Selects the events that describe an interruption of a group on its node. Pure.
 
-The group's phase is Degraded meanwhile, which otherwise counts as serving. Times are microseconds since 1970.
+While a required resource restarts, the leader records the phase Degraded, which otherwise counts as serving. The agent
+encloses that time in ``GroupInterrupted`` and ``GroupRestored``.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 
-from hasys.manager.outages.tracker import Period, State
+from hasys.api.schema.timeline import WELL
+from hasys.model.records import JUMP
 from hasys.v1 import objects_pb2 as pb
 
-NOTICED_WITHIN = 10_000_000
-"""The leader records the phase Degraded at most this long after a restart has begun."""
+INTERRUPTED, RESTORED, DEGRADED = "GroupInterrupted", "GroupRestored", "GroupDegraded"
+SERVING = (*WELL, RESTORED)
+"""The reasons after which a group serves."""
+RELATIVE = (INTERRUPTED, RESTORED, DEGRADED)
+"""The reasons whose meaning depends on the events before them."""
 
 
-def restart_periods(
-    events: Sequence[pb.Event], changes_state: Callable[[pb.Event], bool], end: int
-) -> Iterator[Period]:
-    """Yield one period for each restart among the events of a group. A restart that is not over lasts until ``end``."""
-    was_degraded = False
-    for index, event in enumerate(events):
-        if changes_state(event):
-            was_degraded = event.reason == "GroupDegraded"
-        elif event.reason == "ResourceRestarted":
-            later = (events[position] for position in range(index + 1, len(events)))
-            if (until := _end_of(event, later, changes_state, end, was_degraded=was_degraded)) > _at(event):
-                yield Period(_at(event), until, State.DOWN, f"{event.regarding.name}: {event.cause}")
+def with_valid_interruptions(events: Sequence[pb.Event], changes_state: Callable[[pb.Event], bool]) -> list[pb.Event]:
+    """Drop the events that do not change whether the group serves. The events are sorted by time.
 
-
-def _end_of(
-    restart: pb.Event,
-    later: Iterator[pb.Event],
-    changes_state: Callable[[pb.Event], bool],
-    end: int,
-    *,
-    was_degraded: bool,
-) -> int:
-    """Return when a restart ended, or 0 if the events do not show that it took any time.
-
-    An agent of an earlier version records no ``ResourceStarted`` after a restart. A later event therefore counts as the
-    end only if the group has been Degraded up to it.
+    An agent's event counts only for the epoch that serves, because a node that was cut off reports late.
     """
-    is_noticed = False
-    for event in later:
-        if not (is_noticed or was_degraded) and _at(event) > _at(restart) + NOTICED_WITHIN:
-            return 0
-        if event.reason == "ResourceStarted" and event.regarding == restart.regarding:
-            return _at(event)
-        if event.reason == "GroupDegraded":
-            is_noticed = True
-        elif changes_state(event):
-            return _at(event) if is_noticed else 0
-    return end if is_noticed else 0
-
-
-def _at(event: pb.Event) -> int:
-    return int(event.time.ToMicroseconds())
+    latest: dict[int, pb.Event] = {}
+    kept = []
+    for event in events:
+        if changes_state(event):
+            history = event.epoch // JUMP
+            previous = latest.get(history)
+            state = previous.reason if previous is not None and previous.epoch == event.epoch else ""
+            counts = {INTERRUPTED: state in SERVING, RESTORED: state == INTERRUPTED, DEGRADED: state != INTERRUPTED}
+            if not counts.get(event.reason, True):
+                continue
+            latest[history] = event
+        kept.append(event)
+    return kept

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from hasys.api.schema.timeline import WELL
+from hasys.manager.past.restarts import SERVING
 from hasys.model.records import JUMP
 from hasys.v1 import objects_pb2 as pb
 
@@ -29,7 +29,7 @@ def without_masked_outages(
     for index, event in enumerate(events):
         history = event.epoch // JUMP
         if event.epoch and changes_state(event):
-            if event.reason in WELL:
+            if event.reason in SERVING:
                 running.add(history)
             else:
                 running.discard(history)

@@ -72,8 +72,8 @@ def test_a_failover_interrupts_from_the_last_sign_of_life_until_the_group_runs()
     assert (found.known, found.planned) == (3600 * 10**6, 0)
 
 
-CRASH = web("ResourceRestarted", 100, cause="killed", about=APP)
-DEGRADED, BACK = web("GroupDegraded", 100.1), web("ResourceStarted", 130, about=APP)
+CRASH = web("GroupInterrupted", 100, cause="web-app is Starting", actor="agent/n1")
+DEGRADED, BACK = web("GroupDegraded", 100.1), web("GroupRestored", 130, actor="agent/n1")
 
 
 @pytest.mark.parametrize(
@@ -82,16 +82,21 @@ DEGRADED, BACK = web("GroupDegraded", 100.1), web("ResourceStarted", 130, about=
         pytest.param([CRASH, DEGRADED, BACK, web("GroupRunning", 130.1)], 30, id="it starts again"),
         pytest.param([CRASH, DEGRADED, BACK], 30, id="another fault keeps the group degraded"),
         pytest.param([web("GroupDegraded", 50), CRASH, BACK], 30, id="the group was degraded before"),
-        pytest.param([CRASH, DEGRADED, web("ResourceRestarted", 110, about=APP), BACK], 30, id="two restarts"),
         pytest.param([CRASH, DEGRADED], HOUR - 100, id="it is still starting"),
         pytest.param([CRASH, DEGRADED, web("GroupFailed", 160), web("GroupRunning", 170)], 70, id="it gives up"),
-        pytest.param([CRASH, DEGRADED, web("GroupRunning", 120)], 20, id="an older agent reports no end"),
-        pytest.param([CRASH, web("ResourceStarted", 900, about=APP)], 0, id="too fast for the leader to see"),
-        pytest.param([web("GroupDegraded", 50), CRASH], 0, id="an older agent in a degraded group"),
+        pytest.param([CRASH, web("Retrying", 101, 2), web("GroupDegraded", 160, 2)], 60, id="retry on another node"),
+        pytest.param([CRASH, DEGRADED, web("GroupRunning", 120)], 20, id="the agent was replaced meanwhile"),
+        pytest.param([DEGRADED], 0, id="a monitor or an optional resource fails"),
+        pytest.param([web("GroupRunning", 50, 2), CRASH], 0, id="a former node reports late"),
+        pytest.param([web("GroupRunning", 50, 10**9 + 2), CRASH, web("GroupFailed", 200)], 0, id="another site serves"),
     ],
 )
-def test_a_restart_in_place_is_one_interruption(events, down) -> None:
-    assert told(hour([*RUNS, *events])) == ([(100, down, "web-app: killed", False)] if down else [])
+def test_a_restart_on_the_node_is_one_interruption(events, down) -> None:
+    assert told(hour([*RUNS, *events])) == ([(100, down, CRASH.cause, False)] if down else [])
+
+
+def test_a_late_report_of_the_agent_does_not_end_a_later_outage() -> None:
+    assert hour([*RUNS, CRASH, web("GroupBlocked", 110), BACK]).down == (HOUR - 100) * 10**6
 
 
 def test_a_switchover_interrupts_from_the_first_stop_on_and_was_planned() -> None:

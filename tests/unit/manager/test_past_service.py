@@ -20,7 +20,8 @@ from hasys.manager.calls import Asker
 from hasys.manager.clusters import Clusters
 from hasys.manager.database import Database
 from hasys.manager.outages.tracker import OutageTracker
-from hasys.manager.past.events import Events, Kept
+from hasys.manager.past.events import Events, Kept, Span
+from hasys.manager.past.history import History
 from hasys.manager.past.keeping import Keeping
 from hasys.manager.past.sheets import sheet
 from hasys.manager.picture import Picture
@@ -158,6 +159,15 @@ async def test_the_month_of_a_group_names_each_interruption(filled: Database) ->
     assert web.known.ToSeconds() == 86_395
     assert getattr(months, "from").ToSeconds() == T0
     assert not (await past(filled).availability(pb.AvailabilityRequest(month="2026-04"), ASKER)).groups
+
+
+async def test_a_restart_that_began_before_the_span_counts_from_its_beginning(database: Database) -> None:
+    course = {0: "GroupRunning", 100: "GroupInterrupted", 101: "GroupDegraded", 400: "GroupRestored"}
+    events = Events(database)
+    await events.add("a", [event(n + 1, course[at], at, group="web", epoch=1) for n, at in enumerate(course)])
+    span = Span((T0 + 200) * 10**6, (T0 + 500) * 10**6)
+    found = await History(events).interruptions("a", "web", span, True, 1)
+    assert [(one.begin, one.lasted) for one in found] == [(span.begin, 200 * 10**6)]
 
 
 @proves("F5")

@@ -181,18 +181,36 @@ async def test_an_address_put_on_the_standby_by_hand_is_removed_with_an_event(tm
         assert w.cluster.events() == ["ForeignAddressRemoved"]
 
 
-async def test_the_end_of_a_restart_in_place_is_an_event(tmp_path: Path) -> None:
+def interruptions(w: World) -> list[str]:
+    return [reason for reason in w.cluster.events() if reason in ("GroupInterrupted", "GroupRestored")]
+
+
+@pytest.mark.parametrize("optional", [False, True])
+async def test_the_restart_of_a_required_resource_is_recorded_as_an_interruption(tmp_path: Path, optional) -> None:
+    async with world(tmp_path) as w:
+        w.put(group(), app(tolerated=optional))
+        w.permit("web", 1)
+        await settle(5)
+        w.drivers["app"].become(State.STARTING, restarts=1)
+        await settle(5)
+        assert interruptions(w) == ([] if optional else ["GroupInterrupted"])
+        w.drivers["app"].become(State.RUNNING)
+        await settle(5)
+        assert interruptions(w) == ([] if optional else ["GroupInterrupted", "GroupRestored"])
+
+
+async def test_a_changed_resource_interrupts_its_group_and_an_added_or_deleted_one_does_not(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         w.put(group(), app())
         w.permit("web", 1)
         await settle(5)
-        for restarts in (1, 2):
-            w.drivers["app"].become(State.STARTING, restarts=restarts)
+        for change in (app("more"), deleting(app("more"))):
+            w.put(change)
             await settle(5)
-            assert w.cluster.events().count("ResourceStarted") == restarts
-            w.drivers["app"].become(State.RUNNING)
-            await settle(5)
-            assert w.cluster.events().count("ResourceStarted") == restarts + 1
+        assert interruptions(w) == []
+        w.put(app(command="y"))
+        await settle(5)
+        assert interruptions(w) == ["GroupInterrupted", "GroupRestored"]
 
 
 async def test_an_address_deleted_by_hand_is_put_back_and_announced(tmp_path: Path) -> None:
