@@ -32,6 +32,9 @@ class GuestWorld(World):
             return Typed(0, self.cluster.machine(node).run(*hasys_command(), *argv, timeout=timeout), "")
         return typed(self.lab.client, ("--context", str(self._context(node)), *argv), feed, timeout)
 
+    def disconnect(self, names: list[str]) -> None:
+        """Do nothing: a guest loses power at once, and its ports must stay up for its next boot."""
+
     def _context(self, node: str) -> Path:
         settings = yaml.safe_load(self.cluster.client_settings.read_text())
         host = self.cluster.machine(node).spec.host

@@ -405,6 +405,7 @@ def _offline_number(workload: Workload) -> int:
 
 def _power_off(world: World, names: list[str]) -> None:
     world.log(f"    power off {', '.join(names)}")
+    world.disconnect(names)
     for name in names:
         world.lab.power_off(name)
 

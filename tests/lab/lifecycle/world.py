@@ -71,6 +71,10 @@ class World:
     def lab(self) -> Lab:
         return self.cluster.lab
 
+    def disconnect(self, names: list[str]) -> None:
+        """Take the links of these machines down at one instant, because the power-off of each can take seconds."""
+        self.lab.switch.carrier([port for name in names for port in self.cluster.machine(name).ports], up=False)
+
     def powered(self, names: Sequence[str] | None = None) -> list[str]:
         """Return those of ``names``, by default of all members, that are switched on."""
         return [name for name in (self.cluster.members if names is None else names) if self.cluster.machine(name).on]
