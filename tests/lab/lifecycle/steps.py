@@ -372,6 +372,8 @@ def _repair(world: World) -> str:
             world.command(terminal, "retry", workload.name)
         elif not group["active"] and cluster["home"] == DR_SITE and DR_NODE not in workload.nodes:
             world.command(terminal, "switchover", workload.name, "--to", "n1")
+        elif group["phase"] == "Blocked" and f"hasys switchover {workload.name} --to {DR_NODE}" in group["reason"]:
+            world.command(terminal, "switchover", workload.name, "--to", DR_NODE)
         if not runs(status, workload.name):
             return f"{workload.name} is {group['phase']}: {group['reason']}"
         replicas = workload.replicas(status)
