@@ -9,7 +9,7 @@ from hasys.model.networks import Fault
 from hasys.model.records import Phase
 from hasys.model.view import Group, View
 from hasys.placement import directories, farms, networks
-from hasys.placement.conditions import condition_of
+from hasys.placement.conditions import condition_of, is_manual
 
 
 def ranked(group: Group) -> list[str]:
@@ -35,12 +35,7 @@ def why_not(node: str, group: Group, view: View) -> str:
 
 def waits(node: str, group: Group, view: View) -> str:
     """Why the group does not come to this node by itself, though it can run there; empty: it does."""
-    info, candidate = view.nodes.get(node), group.candidate(node)
-    if (
-        info is None
-        or candidate is None
-        or (info.site == view.home if candidate.takeover is None else candidate.takeover)
-    ):
+    if not is_manual(node, group, view):
         return ""
     return f"by an operator's word alone: hasys switchover {group.name} --to {node}"
 

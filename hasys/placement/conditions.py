@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from hasys.model.networks import ONLY_SMALL
 from hasys.model.records import NodeState
 from hasys.model.timing import over
-from hasys.model.view import Node, View
+from hasys.model.view import Group, Node, View
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,3 +111,11 @@ def condition_of(node: Node, view: View) -> Condition:
     if seen.disk_failed:
         return Condition(NodeState.NOT_READY, seen.message or "its disk takes no writes")
     return Condition(NodeState.READY)
+
+
+def is_manual(node: str, group: Group, view: View) -> bool:
+    """Return whether the group may run on this node, but goes there only on a user's command."""
+    info, candidate = view.nodes.get(node), group.candidate(node)
+    if info is None or candidate is None:
+        return False
+    return info.site != view.home if candidate.takeover is None else not candidate.takeover

@@ -13,7 +13,7 @@ from hasys.model.copyset import SITE, CopySet, formed, told, told_apart
 from hasys.model.errors import Refused
 from hasys.model.records import Phase
 from hasys.model.view import Group, View
-from hasys.placement.conditions import condition_of, contact_since, first_look, in_contact
+from hasys.placement.conditions import condition_of, contact_since, first_look, in_contact, is_manual
 from hasys.placement.draft import Draft
 
 GRACE = 10.0
@@ -192,7 +192,10 @@ def _never_wrote(node: str, group: Group, view: View) -> bool:
 def _permit(draft: Draft, group: Group) -> None:
     record, view = group.record.directories, draft.view
     heard = lives(group, view)
-    if record.whole(heard) or (record.permitted and heard.get(record.permitted)):
+    if record.permitted and heard.get(record.permitted):
+        return
+    if whole := record.whole(heard):
+        _permit_last_writer(draft, group, whole, heard)
         return
     # Others have to wait until the last writer gives the set back. A modified one does so once the group moves.
     steps_down = record.writer in heard and is_modified(record.writer, group)
@@ -217,6 +220,22 @@ def _permit(draft: Draft, group: Group) -> None:
         names = " and ".join(sorted(node.name for node in silent))
         cause = f"{names} is silent, and the copy of its directories here may lack what was not synced"
         draft.group_event(group.name, "CommitsGivenUp", node=chosen, cause=cause)
+
+
+def _permit_last_writer(draft: Draft, group: Group, whole: frozenset[str], heard: Mapping[str, str]) -> None:
+    """Let the rebooted last writer start if the group would go to a complete replica only on a user's command.
+
+    A DR site has such a replica after the first site was shut down in order. The writer has everything that was synced,
+    as it would without that site. It starts a new line, so that the others quarantine whatever differs.
+    """
+    record, writer = group.record.directories, group.record.directories.writer
+    if writer not in record.members or not heard.get(writer) or group.assignment.node not in ("", writer):
+        return
+    if is_manual(writer, group, draft.view) or _is_doubtful(writer, group):
+        return
+    if all(is_manual(node, group, draft.view) for node in record.members if node in whole or node not in heard):
+        after = replace(record.permitting(writer, heard), lossy=True)
+        draft.group(group.name, replace(group.record, directories=after))
 
 
 def _is_doubtful(node: str, group: Group) -> bool:

@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from hasys.lab.cluster import runs
 from tests.lab.lifecycle import steps
 from tests.lab.lifecycle.runner import run
 from tests.lab.lifecycle.topologies import DR_NODE, DR_SITE, TOPOLOGIES
@@ -33,3 +34,16 @@ def test_the_dr_site_can_yield_although_it_has_the_only_complete_replicas() -> N
         steps.restore(world, chance)
         steps.split_and_yield(world, chance, DR_SITE)
         steps.observe(world)
+
+
+@pytest.mark.deep
+def test_a_directory_starts_again_after_a_planned_shutdown_of_the_first_site() -> None:
+    with running_world(TOPOLOGIES["dr-site"], ["directory"], print) as world:
+        steps.restore(world, Random(1))
+        for node in ("n2", "n1"):
+            world.lab.shutdown(node, "node", timeout=180)
+        world.lab.power_on("n1")
+        world.cluster.wait(lambda status: runs(status, "directory"), 120, "the group to start without a command")
+        steps.restore(world, Random(1))
+        steps.observe(world)
+        assert world.active("directory") == "n1"

@@ -64,6 +64,19 @@ def test_a_copy_that_was_not_closed_in_order_waits_for_whole_ones_and_is_then_le
     assert (late.permitted, late.lossy) == ("n2", True)
 
 
+def test_a_rebooted_last_writer_does_not_wait_for_a_replica_that_never_takes_over_automatically() -> None:
+    """A DR site gets the last batch when the first site is shut down, and then has the only complete replica."""
+    nodes = (Candidate("n1", 100), Candidate("n2", 50, takeover=False))
+    rebooted = group(told={"n1": Copied(f"{BOOT}.9"), "n2": Copied(WHOLE["n2"])}, candidates=nodes)
+    idle = replace(rebooted, record=replace(rebooted.record, assignment=Assignment(epoch=2, last_node="n1")))
+    decision = decided(idle)
+    found = decision.groups["shop"].directories
+    assert (found.permitted, found.lossy) == ("n1", True), "n2 must quarantine whatever n1 lacks"
+    assert "CommitsGivenUp" not in [event.reason for event in decision.events]
+    written_there = replace(idle, record=replace(idle.record, directories=replace(SET, writer="n2")))
+    assert not decided(written_there).groups["shop"].directories.permitted
+
+
 def test_a_copy_that_went_on_alone_and_died_is_known_by_its_notes() -> None:
     alone = replace(SET, members={"n1": WHOLE["n1"]}, generation=19)
     told = {"n1": Copied(f"{BOOT}.9", Notes(copies=alone)), "n2": Copied(WHOLE["n2"], Notes(copies=SET))}
