@@ -40,6 +40,22 @@ class Batch:
     """What was recorded; with the first picture also what had been before."""
 
 
+async def with_complete_listing(batches: AsyncIterator[Batch]) -> AsyncIterator[Batch]:
+    """Join the batches of the initial listing into one, and pass on the later ones unchanged.
+
+    Until the listing is complete, the agent may work from the objects on its disk. The two must never be mixed.
+    """
+    listing: list[tuple[pb.Object, bool]] | None = []
+    async for one in batches:
+        if listing is None:
+            yield one
+            continue
+        listing += one.changes
+        if one.synced:
+            complete, listing = Batch(listing, synced=True), None
+            yield complete
+
+
 @dataclass(frozen=True, slots=True)
 class Report:
     """What this node observed."""

@@ -55,10 +55,10 @@ class LastKnown(Telling):
     async def instead(self) -> Batch | None:
         """What a new agent goes by if no store answers; None: one does, or nothing is kept."""
         await anyio.sleep(SILENCE)
-        if self._cache.synced or self._cache.groups:
+        if self._cache.synced:
             return None
         kept = await to_thread.run_sync(read, self._path)
-        if self._cache.synced or self._cache.groups:
+        if self._cache.synced:
             return None  # the store spoke meanwhile
         if kept is None:
             log.warning("no store answers and %s holds nothing: an oath would have nothing to run", self._path)

@@ -34,7 +34,7 @@ from hasys.reconciler import copyaround as replicated
 from hasys.reconciler.aside import Aside
 from hasys.reconciler.beside import Beside
 from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Cluster
+from hasys.reconciler.cluster import Cluster, with_complete_listing
 from hasys.reconciler.commonstart import common_start
 from hasys.reconciler.copies import CopiesHere, opener
 from hasys.reconciler.copytalk import SILENT, Here
@@ -312,7 +312,7 @@ class Agent:
         before = Cache()  # an earlier agent may have kept copies whose group was deleted since
         if kept := await to_thread.run_sync(lastknown.read, self._kept):
             before.take(kept)
-        async for batch in self._cluster.watch():
+        async for batch in with_complete_listing(self._cluster.watch()):
             if self.cache.stale:
                 self.cache.begin_again()
             first = not self.cache.synced

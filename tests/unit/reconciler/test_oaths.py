@@ -8,12 +8,13 @@ from pathlib import Path
 import anyio
 import pytest
 
+from hasys.api.schema import kinds
 from hasys.guard.client import Note, OathReport, SwornTo
 from hasys.guard.entries import AddressEntry
 from hasys.guard.protocol import Plan
 from hasys.reconciler import lastknown
 from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Report
+from hasys.reconciler.cluster import Batch, Report, with_complete_listing
 from hasys.reconciler.duty import Duty, wish
 from hasys.reconciler.lastknown import LastKnown
 from hasys.reconciler.telling import AGAIN
@@ -139,6 +140,18 @@ async def test_what_was_last_known_is_read_back_as_it_was(tmp_path: Path) -> Non
     assert again.take(read) == {"web"}
     assert again.synced
     assert (again.groups, again.resources("web")) == (w.cache.groups, w.cache.resources("web"))
+
+
+async def test_the_initial_listing_replaces_the_last_known_objects_in_one_step() -> None:
+    """The agent empties its cache before the first batch. If that held only a part, the rest would be lost for good."""
+    first, second, later = ([(kinds.wrap(obj), False)] for obj in (app(), group(), vip()))
+
+    async def watch():
+        for batch in (Batch(first), Batch(second, synced=True), Batch(later)):
+            yield batch
+
+    received = [batch async for batch in with_complete_listing(watch())]
+    assert received == [Batch(first + second, synced=True), Batch(later)]
 
 
 @pytest.mark.parametrize("content", [None, b"\xff\xff\xff"])
