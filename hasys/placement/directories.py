@@ -223,17 +223,25 @@ def _permit(draft: Draft, group: Group) -> None:
 
 
 def _permit_last_writer(draft: Draft, group: Group, whole: frozenset[str], heard: Mapping[str, str]) -> None:
-    """Let the rebooted last writer start if the group would go to a complete replica only on a user's command.
+    """Let the last writer start after a planned shutdown of its site.
 
-    A DR site has such a replica after the first site was shut down in order. The writer has everything that was synced,
-    as it would without that site. It starts a new line, so that the others quarantine whatever differs.
+    The orderly stop sent the last batch to another site, so after the reboot only that site has a complete replica, and
+    the group never goes there by itself. The writer has everything that was synced, as it would without that site. It
+    starts a new line, so that the others quarantine whatever differs.
     """
-    record, writer = group.record.directories, group.record.directories.writer
-    if writer not in record.members or not heard.get(writer) or group.assignment.node not in ("", writer):
+    record, view = group.record.directories, draft.view
+    writer = record.writer
+    if group.assignment.node or not heard.get(writer) or is_manual(writer, group, view):
         return
-    if is_manual(writer, group, draft.view) or _is_doubtful(writer, group):
-        return
-    if all(is_manual(node, group, draft.view) for node in record.members if node in whole or node not in heard):
+    if writer not in record.members or _of_this_boot(record.members[writer], heard[writer]):
+        return  # Without a reboot, a new life means a disk error.
+    notes = group.copied[writer].notes
+    if notes is None or notes.joining or (notes.line, notes.copies.begun) != (record.line, record.begun):
+        return  # The disk was replaced or restored.
+    if any(notes.copies.members.get(node) != record.members[node] for node in whole):
+        return  # The replica is from before the last batch.
+    others = [view.nodes.get(node) for node in record.members if node in whole or node not in heard]
+    if all(node is not None and node.site != view.home and is_manual(node.name, group, view) for node in others):
         after = replace(record.permitting(writer, heard), lossy=True)
         draft.group(group.name, replace(group.record, directories=after))
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from hasys.api.schema.kinds import Ref
 from hasys.model.copyset import SITE, CopySet, Notes
 from hasys.model.records import Assignment, GroupRecord, Phase
@@ -64,17 +66,44 @@ def test_a_copy_that_was_not_closed_in_order_waits_for_whole_ones_and_is_then_le
     assert (late.permitted, late.lossy) == ("n2", True)
 
 
-def test_a_rebooted_last_writer_does_not_wait_for_a_replica_that_never_takes_over_automatically() -> None:
-    """A DR site gets the last batch when the first site is shut down, and then has the only complete replica."""
-    nodes = (Candidate("n1", 100), Candidate("n2", 50, takeover=False))
-    rebooted = group(told={"n1": Copied(f"{BOOT}.9"), "n2": Copied(WHOLE["n2"])}, candidates=nodes)
-    idle = replace(rebooted, record=replace(rebooted.record, assignment=Assignment(epoch=2, last_node="n1")))
-    decision = decided(idle)
+BEFORE_REBOOT = replace(SET, members={"n1": "earlier.1", "n2": WHOLE["n2"]})
+INTACT = Notes(copies=BEFORE_REBOOT, line=SET.line)
+
+
+def after_site_shutdown(copies=BEFORE_REBOOT, notes=INTACT, assigned="", site="busan") -> Decided:
+    """n1 wrote last and has rebooted. n2 got the last batch, and never takes over automatically."""
+    made = group(
+        told={"n1": Copied(f"{BOOT}.9", notes), "n2": Copied(WHOLE["n2"])},
+        candidates=(Candidate("n1", 100), Candidate("n2", 50, takeover=False)),
+        record=GroupRecord(Assignment(assigned, 2, last_node="n1"), directories=copies),
+    )
+    seen = view(made)
+    return decide(replace(seen, nodes={**seen.nodes, "n2": replace(seen.nodes["n2"], site=site)}), NOW)
+
+
+def test_after_a_planned_shutdown_of_its_site_the_last_writer_starts_without_a_command() -> None:
+    decision = after_site_shutdown()
     found = decision.groups["shop"].directories
     assert (found.permitted, found.lossy) == ("n1", True), "n2 must quarantine whatever n1 lacks"
     assert "CommitsGivenUp" not in [event.reason for event in decision.events]
-    written_there = replace(idle, record=replace(idle.record, directories=replace(SET, writer="n2")))
-    assert not decided(written_there).groups["shop"].directories.permitted
+
+
+@pytest.mark.parametrize(
+    "difference",
+    [
+        pytest.param({"notes": None}, id="new disk"),
+        pytest.param({"notes": replace(INTACT, line="other")}, id="other line"),
+        pytest.param({"notes": replace(INTACT, joining=True)}, id="unfinished resync"),
+        pytest.param({"notes": replace(INTACT, copies=replace(BEFORE_REBOOT, begun=1))}, id="old snapshot"),
+        pytest.param({"notes": replace(INTACT, copies=replace(SET, members={"n1": "earlier.1"}))}, id="late snapshot"),
+        pytest.param({"copies": SET}, id="disk error without a reboot"),
+        pytest.param({"copies": replace(BEFORE_REBOOT, writer="n2")}, id="the other site wrote last"),
+        pytest.param({"assigned": "n1"}, id="crash"),
+        pytest.param({"site": ""}, id="complete replica at the same site"),
+    ],
+)
+def test_in_any_other_case_a_user_decides_between_the_last_writer_and_a_complete_replica(difference) -> None:
+    assert not any(record.directories.permitted for record in after_site_shutdown(**difference).groups.values())
 
 
 def test_a_copy_that_went_on_alone_and_died_is_known_by_its_notes() -> None:
