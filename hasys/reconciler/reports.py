@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.model import level
-from hasys.model.records import boot_mark
+from hasys.model.records import Phase, boot_mark
 from hasys.placement import flow
 from hasys.placement.flow import Progress, Step
 from hasys.reconciler.parts import ref_of
@@ -64,7 +64,11 @@ class Reports:
         The leader shows only the phase Degraded then. Call this once the group has come up at ``epoch``.
         """
         if self._served[0] != epoch:
-            self._served, self._is_interrupted = (epoch, set()), False
+            # An earlier agent may have recorded the beginning of an interruption and not its end.
+            stored = self._shared.cache.groups.get(self._group)
+            is_degraded = stored is not None and stored.status.phase == Phase.DEGRADED
+            self._served = epoch, set()
+            self._is_interrupted = is_degraded and any(unit.adopted for unit in units.values())
         required = {
             name: units[name]
             for name, resource in self._shared.cache.resources(self._group).items()

@@ -95,6 +95,10 @@ def test_a_restart_on_the_node_is_one_interruption(events, down) -> None:
     assert told(hour([*RUNS, *events])) == ([(100, down, CRASH.cause, False)] if down else [])
 
 
+def test_a_restart_counts_even_if_no_earlier_event_is_known() -> None:
+    assert hour([CRASH, DEGRADED, BACK]).down == 30 * 10**6
+
+
 def test_a_late_report_of_the_agent_does_not_end_a_later_outage() -> None:
     assert hour([*RUNS, CRASH, web("GroupBlocked", 110), BACK]).down == (HOUR - 100) * 10**6
 

@@ -199,6 +199,18 @@ async def test_the_restart_of_a_required_resource_is_recorded_as_an_interruption
         assert interruptions(w) == ([] if optional else ["GroupInterrupted", "GroupRestored"])
 
 
+@pytest.mark.parametrize(("phase", "recorded"), [("Degraded", ["GroupRestored"]), ("Running", [])])
+async def test_a_new_agent_ends_an_interruption_that_may_still_be_open(tmp_path: Path, phase, recorded) -> None:
+    async with world(tmp_path) as w:
+        w.running.add("app")
+        stored = group()
+        stored.status.phase = phase
+        w.put(stored, app())
+        w.permit("web", 1)
+        await settle(5)
+        assert interruptions(w) == recorded
+
+
 async def test_a_changed_resource_interrupts_its_group_and_an_added_or_deleted_one_does_not(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         w.put(group(), app())
