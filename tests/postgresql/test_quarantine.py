@@ -118,8 +118,22 @@ async def test_a_diverged_standby_is_not_reported_as_following_while_the_primary
     assert await partner.rows() == []
 
 
-async def _confirmed_positions(primary: Node) -> list[int]:
-    return [row["flushed"] for row in await primary.ask(names._STANDBYS) if row["flushed"]]
+async def _first_confirmed_position(primary: Node) -> int:
+    """Sample inside the server, because each connection of a diverged standby lasts only some milliseconds."""
+    function = f"""
+        create function pg_temp.confirmed() returns bigint language plpgsql as $$
+        declare confirmed bigint;
+        begin
+          loop
+            perform pg_stat_clear_snapshot();
+            select max(flushed) into confirmed from ({names._STANDBYS}) standbys;
+            if confirmed > 0 then return confirmed; end if;
+          end loop;
+        end $$"""
+    async with primary.client() as connection:
+        await connection.execute("set synchronous_commit = local; set statement_timeout = '60s'")
+        await connection.execute(function)
+        return await connection.fetchval("select pg_temp.confirmed()")
 
 
 async def test_the_wal_of_a_diverged_standby_does_not_count_as_confirmation(
@@ -136,11 +150,9 @@ async def test_the_wal_of_a_diverged_standby_does_not_count_as_confirmation(
     floor = three.store.record.floor
     monkeypatch.setattr(following, "follows", lambda *_: True)  # the standby keeps trying to stream
     await partner.follow()
-    with anyio.fail_after(60):
-        while not (positions := await _confirmed_positions(third)):  # noqa: ASYNC110
-            await anyio.sleep(0.01)
+    position = await _first_confirmed_position(third)
     await partner.power_off()
-    assert max(positions) < floor
+    assert position < floor
 
 
 async def test_a_switchover_and_a_failover_without_diverged_commits_quarantine_nothing(three: Stage) -> None:
