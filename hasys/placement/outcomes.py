@@ -52,10 +52,11 @@ def _badly_connected(draft: Draft, name: str) -> Verdict:
     if trouble is None or view.now < networks.settled(group, trouble, view):
         return None
     phase, _ = phase_of(group, moved=draft.moved(name))
-    if phase not in (Phase.RUNNING, Phase.DEGRADED):
+    if phase not in (Phase.RUNNING, Phase.DEGRADED, Phase.STARTING):
         return None
     elsewhere = choice.complaints(group, view, without=[holder])
-    return Phase.DEGRADED, f"{holder}: {trouble.text}; no node is better: {elsewhere}"
+    reason = f"{holder}: {trouble.text}; no node is better: {elsewhere}"
+    return Phase.STARTING if phase is Phase.STARTING else Phase.DEGRADED, reason
 
 
 def _place(draft: Draft, name: str, seen: str) -> Verdict:
