@@ -227,14 +227,14 @@ def _permit_last_writer(draft: Draft, group: Group, whole: frozenset[str], heard
 
     The orderly stop sent the last batch to another site, so after the reboot only that site has a complete replica, and
     the group never goes there by itself. The writer has everything that was synced, as it would without that site. It
-    starts a new line, so that the others quarantine whatever differs.
+    starts a new timeline, so that the others quarantine whatever differs.
     """
     record, view = group.record.directories, draft.view
     writer = record.writer
     if group.assignment.node or not heard.get(writer) or is_manual(writer, group, view):
         return
     if writer not in record.members or _of_this_boot(record.members[writer], heard[writer]):
-        return  # Without a reboot, a new life means a disk error.
+        return  # Without a reboot, a new incarnation means a disk error.
     notes = group.copied[writer].notes
     if notes is None or notes.joining or (notes.line, notes.copies.begun) != (record.line, record.begun):
         return  # The disk was replaced or restored.

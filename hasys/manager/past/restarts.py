@@ -31,7 +31,7 @@ def with_valid_interruptions(events: Sequence[pb.Event], changes_state: Callable
             history = event.epoch // JUMP
             previous = latest.get(history)
             state = previous.reason if previous is not None and previous.epoch == event.epoch else ""
-            serves = state in SERVING or not latest  # Without any earlier event, the agent's word is all there is.
+            serves = state in SERVING or not latest  # Without any earlier event, the agent's report is trusted.
             counts = {INTERRUPTED: serves, RESTORED: state == INTERRUPTED, DEGRADED: state != INTERRUPTED}
             if not counts.get(event.reason, True):
                 continue

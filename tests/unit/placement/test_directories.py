@@ -92,7 +92,7 @@ def test_after_a_planned_shutdown_of_its_site_the_last_writer_starts_without_a_c
     "difference",
     [
         pytest.param({"notes": None}, id="new disk"),
-        pytest.param({"notes": replace(INTACT, line="other")}, id="other line"),
+        pytest.param({"notes": replace(INTACT, line="other")}, id="other timeline"),
         pytest.param({"notes": replace(INTACT, joining=True)}, id="unfinished resync"),
         pytest.param({"notes": replace(INTACT, copies=replace(BEFORE_REBOOT, begun=1))}, id="old snapshot"),
         pytest.param({"notes": replace(INTACT, copies=replace(SET, members={"n1": "earlier.1"}))}, id="late snapshot"),
