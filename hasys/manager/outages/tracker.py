@@ -67,7 +67,7 @@ class Period:
     epoch: int = 0
     """The epoch under which the group was next seen serving. The event of that start dates the end exactly."""
     provisional: bool = False
-    """No member confirmed the downtime. The period counts only if an event shows that the group started again."""
+    """No member confirmed the downtime, so the events may yet show that the group kept running."""
 
 
 @dataclass(slots=True)
@@ -321,6 +321,8 @@ class OutageTracker:
         if view.stopped or group.state is State.UP:
             if group.state is State.UP and not group.serving:  # the leader has yet to hear that the group runs
                 group.periods[-1].end = max(group.periods[-1].end, self._stamp(self._now))
+            if view.stopped:
+                self._mark_provisional(group, restarted=False)
             self._close(name, group)
         elif not is_serving(view) or (view.epoch == group.epoch and not leased):
             self._settling.pop(name, None)
@@ -332,14 +334,19 @@ class OutageTracker:
             or group.restarting
             or self._now - self._settling.setdefault(name, self._now) >= SETTLE
         ):
-            # Under a two-node policy, a node can reboot and restart a group alone. Only a running manager notices that.
-            restarted = group.restarting and view.epoch == group.epoch  # a planned move proves no earlier outage
-            provisional = not (group.interrupted or restarted or (self._has_policy and self._resumed))
+            # A new epoch may come from a planned move, which proves no earlier outage.
+            self._mark_provisional(group, restarted=group.restarting and view.epoch == group.epoch)
             for period in group.periods:
-                period.epoch, period.provisional = view.epoch, provisional and period.state is not State.UP
+                period.epoch = view.epoch
             last = group.periods[-1]
             last.end = max(last.begin, self._stamp(self._settling.get(name, self._now)))
             self._close(name, group)
+
+    def _mark_provisional(self, group: TrackedGroup, *, restarted: bool) -> None:
+        # Under a two-node policy, a node can reboot and restart a group alone. Only a running manager notices that.
+        provisional = not (group.interrupted or restarted or (self._has_policy and self._resumed))
+        for period in group.periods:
+            period.provisional = provisional and period.state is not State.UP
 
     # ------------------------------------------------------------ periods
     def _enter(self, group: TrackedGroup, state: State, at: int, cause: str = "") -> None:

@@ -15,17 +15,20 @@ from hasys.v1 import objects_pb2 as pb
 REACH = 10_000_000
 """A group's start and the status that shows it are at most this far apart while the manager is connected."""
 _CHANGES = frozenset({
-    "MoveStarted", "FailoverStarted", "RestartOnNode", "GuardFenced", "GroupPermitted", "StartFailed",
-    "ResourceStarted", "ResourceStopped", "ResourceFailed",
+    "MoveStarted", "GroupUnassigned", "FailoverStarted", "RestartOnNode", "GuardFenced", "GroupPermitted",
+    "StartFailed", "ResourceStarted", "ResourceStopped", "ResourceFailed",
 })  # fmt: skip
 """The events that show a change in what a group runs."""
+_ORDERLY_STOPS = (["MoveStarted", "ResourceStopped"], ["GroupUnassigned", "ResourceStopped"])
+"""The first two changes of a planned move, and of a stop."""
 
 
 def reconcile(periods: Sequence[Period], events: Sequence[pb.Event]) -> list[Period]:
     """Return the periods of one group that count, with their exact ends. Both arguments are sorted by time."""
     found: list[Period] = []
     for episode in _episodes(periods):
-        found += _with_start(episode, events)
+        if remaining := _from_orderly_stop(episode, events):
+            found += _with_start(remaining, events)
     return found
 
 
@@ -40,6 +43,20 @@ def _episodes(periods: Sequence[Period]) -> list[list[Period]]:
     return found
 
 
+def _from_orderly_stop(episode: list[Period], events: Sequence[pb.Event]) -> list[Period]:
+    """Drop the provisional time before an orderly stop that found the group running.
+
+    The stop proves this only after a gap that is too short for a reboot.
+    """
+    begin = episode[0].begin
+    changes = [one for one in events if one.reason in _CHANGES and begin <= _at(one) <= begin + REACH][:2]
+    if [one.reason for one in changes] not in _ORDERLY_STOPS:
+        return episode
+    stopped = _at(changes[1])
+    remaining = (replace(one, begin=max(one.begin, stopped)) if one.provisional else one for one in episode)
+    return [period for period in remaining if period.begin <= period.end]
+
+
 def _with_start(episode: list[Period], events: Sequence[pb.Event]) -> list[Period]:
     """End an episode at the event with which the group began to serve again."""
     first, last = episode[0], episode[-1]
@@ -51,7 +68,7 @@ def _with_start(episode: list[Period], events: Sequence[pb.Event]) -> list[Perio
     permits = (_at(one) for one in events if one.reason == "GroupPermitted" and one.epoch == last.epoch)
     permitted = max((at for at in permits if at <= last.end), default=0)
     reported = next((at for at in (*(at for at in candidates if at > permitted), *candidates)), None)
-    if reported is None or _ran_until_moved(events, first.begin, reported):
+    if reported is None:
         return [period for period in episode if not period.provisional]
     # A group that finishes starting without a majority is reported as running only when the majority is back. The
     # events of its resources arrive just as late, but they carry the true times.
@@ -63,12 +80,6 @@ def _with_start(episode: list[Period], events: Sequence[pb.Event]) -> list[Perio
         # The cluster started the group while the manager could not see it, so it may have worked all along.
         dated = [replace(one, state=State.UNKNOWN, cause=NOT_OBSERVED) if one.provisional else one for one in dated]
     return [period for period in (*dated, Period(started, reported, State.UP)) if period.begin < period.end]
-
-
-def _ran_until_moved(events: Sequence[pb.Event], begin: int, end: int) -> bool:
-    """Return whether a gap too short for a reboot ended with a planned move that found the group running."""
-    reasons = [one.reason for one in events if one.reason in _CHANGES and begin <= _at(one) <= end]
-    return end - begin <= REACH and reasons[:2] == ["MoveStarted", "ResourceStopped"]
 
 
 def _at(event: pb.Event) -> int:

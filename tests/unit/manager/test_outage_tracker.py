@@ -366,6 +366,40 @@ def test_a_planned_move_right_after_a_gap_shows_that_the_group_ran_during_the_ga
     assert observer.totals(moved) == _about(1)
 
 
+def _stop(at: float) -> list[objects.Event]:
+    app = objects.Key(kind="Application", group="web", name="app")
+    return [
+        event(3, "GroupUnassigned", at, group="web", epoch=2),
+        event(4, "ResourceStopped", at + 0.1, about=app, epoch=1),
+        event(5, "GroupStopped", at + 0.2, group="web", epoch=2),
+    ]
+
+
+@pytest.mark.parametrize("by_user", [True, False], ids=["stop", "shutdown of the only eligible node"])
+@pytest.mark.parametrize(("gap", "counted"), [(5, 0), (60, 61)], ids=["short gap", "long enough for a reboot"])
+def test_an_orderly_stop_right_after_a_short_gap_shows_that_the_group_ran(
+    by_user: bool, gap: int, counted: int
+) -> None:
+    observer = Observer("safe")
+    observer.run(gap)
+    observer.run(1, with_majority(term=2, policy="safe"))
+    stopped = with_majority(term=2, epoch=2, phase="Stopped", policy="safe")
+    stopped.groups[0].stopped = by_user
+    observer.run(30, stopped)
+    observer.run(10, with_majority(term=2, epoch=3, policy="safe"))
+    events = [*_stop(101 + gap), event(6, "GroupRunning", 131 + gap, group="web", epoch=3)]
+    assert observer.totals(events) == _about(30 + counted)
+
+
+def test_a_stop_that_finds_nothing_running_does_not_hide_the_outage_before_it() -> None:
+    observer = Observer("safe")
+    observer.run(6)
+    stopped = with_majority(term=2, epoch=2, phase="Stopped", policy="safe")
+    stopped.groups[0].stopped = True
+    observer.run(30, stopped)
+    assert observer.totals([one for one in _stop(106) if one.reason != "ResourceStopped"]) == _about(36)
+
+
 @pytest.mark.parametrize(("gap", "first"), [(6, "StartFailed"), (60, "MoveStarted")])
 def test_a_move_after_a_reboot_does_not_hide_the_outage(gap: int, first: str) -> None:
     observer = Observer("safe")
