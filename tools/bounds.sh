@@ -14,8 +14,8 @@ lowest)  # of what hasys runs with; the test tools are those of requirements.loc
         grep -q "^${pinned%%==*}==" "$work/all" || echo "$pinned"
     done >"$work/tools"
     uv install -r "$work/all" -c "$work/tools" \
-        aiosmtpd babel blockbuster hypothesis oidc-provider-mock pytest pytest-timeout pytest-xdist "$builder" \
-        toxiproxy-python trio;;
+        aiosmtpd babel blockbuster hypothesis oidc-provider-mock playwright pytest pytest-timeout pytest-xdist \
+        toxiproxy-python trio "$builder";;
 newest)  # of the test tools as well
     uv compile pyproject.toml --all-extras --group dev --no-header --no-annotate -o "$work/all"
     uv install -r "$work/all";;
