@@ -1183,12 +1183,15 @@ class StatusRequest(_message.Message):
     GROUPS_FIELD_NUMBER: _builtins.int
     CHANGES_ONLY_FIELD_NUMBER: _builtins.int
     FIGURES_FIELD_NUMBER: _builtins.int
+    NO_WAIT_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """that must exist; empty: all"""
     changes_only: _builtins.bool
     """Watch: first everything, then what differs from what this stream was told"""
     figures: _builtins.bool
     """with changes_only: also the nodes' figures, apart from their states"""
+    no_wait: _builtins.bool
+    """Get: a member without a leader answers at once, even during an election"""
     @_builtins.property
     def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """these alone, as far as they exist; none: all"""
@@ -1200,10 +1203,11 @@ class StatusRequest(_message.Message):
         groups: _abc.Iterable[_builtins.str] | None = ...,
         changes_only: _builtins.bool = ...,
         figures: _builtins.bool = ...,
+        no_wait: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes_only", b"changes_only", "figures", b"figures", "group", b"group", "groups", b"groups"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes_only", b"changes_only", "figures", b"figures", "group", b"group", "groups", b"groups", "no_wait", b"no_wait"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

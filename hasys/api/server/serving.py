@@ -197,6 +197,12 @@ class ApiServer:
         """Is there nobody to ask, so that this member tells the status that it knows?"""
         return self._forwarder.leaderless() or not self._is_member()
 
+    def _answers_alone(self, status_request: bytes) -> bool:
+        """Return whether this member answers the request from its own state, without waiting for a leader."""
+        if self._alone():
+            return True
+        return self._engine.status().leader is None and api_pb2.StatusRequest.FromString(status_request).no_wait
+
     def _is_member(self) -> bool:
         """Who leads is one, on the word of a majority; the others ask their engine, which costs more."""
         return self.leads() or self._engine.status().member
@@ -264,10 +270,10 @@ class ApiServer:
 
         async def handle(request: bytes, context: Any) -> bytes:
             try:
-                if path == STATUS_GET and self._alone():
+                if path == STATUS_GET and self._answers_alone(request):
                     call = Call(self.caller(context), context.time_remaining())
                     status = await serve(api_pb2.StatusRequest.FromString(request), call)
-                    if self._alone():  # Otherwise a leader has appeared while the status was built.
+                    if self._answers_alone(request):  # Otherwise a leader has appeared while the status was built.
                         return status.SerializeToString()
                 self._check_member()
                 if (stale := stale_request(method, request)) is not None:

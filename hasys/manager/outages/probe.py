@@ -31,7 +31,7 @@ async def probe_servers(
 
     async def query(server: Server) -> None:
         with suppress(grpc.aio.AioRpcError, HasysError):  # the tracker notices that answers are missing
-            call = server.unary(_STATUS, api.StatusResponse)(api.StatusRequest(), timeout=TIMEOUT)
+            call = server.unary(_STATUS, api.StatusResponse)(api.StatusRequest(no_wait=True), timeout=TIMEOUT)
             on_status(await answer_of(call))
 
     running: dict[str, asyncio.Task[None]] = {}

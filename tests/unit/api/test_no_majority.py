@@ -11,8 +11,10 @@ import pytest
 
 from hasys.api.client import Client
 from hasys.api.server.forwarding import no_leader
+from hasys.manager.outages.probe import probe_servers
 from hasys.model.errors import NoMajority
 from hasys.store.machine import Machine as StateMachine
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.memory import MemoryEngine
 from tests.proofs import proves
@@ -60,6 +62,28 @@ async def test_the_status_is_told_by_whoever_is_asked(leaderless: Cluster) -> No
     client = await leaderless.client()
     assert (await client.status()).cluster.name == "demo"
     assert (await anext(client.watch_status())).cluster.name == "demo"
+
+
+async def test_the_managers_probe_is_answered_during_an_election(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The member may fail while it waits for a leader. The manager must know that its groups served until then."""
+    monkeypatch.setattr("hasys.api.server.forwarding.LEADERLESS", 3600.0)
+    async with running(tmp_path) as cluster:
+        cluster.elect(None)
+        answers: asyncio.Queue[api.StatusResponse] = asyncio.Queue()
+        client = await cluster.client("admin", "admin", "n2")
+        probe = asyncio.create_task(probe_servers(client, lambda: True, answers.put_nowait))
+        try:
+            async with asyncio.timeout(20):
+                assert not (await answers.get()).cluster.quorum
+                cluster.elect("n1")
+                while not (status := await answers.get()).cluster.leader:
+                    pass
+        finally:
+            probe.cancel()
+            await asyncio.wait([probe])
+        assert status.cluster.HasField("commits"), "only the leader reports these"
 
 
 async def test_a_watch_does_not_show_a_leader_together_with_the_stored_state(leaderless: Cluster) -> None:
