@@ -109,6 +109,7 @@ def blackout(world: World, chance: Random) -> None:
     members = world.cluster.members
     _power_off(world, chance.sample(members, len(members)))
     reports.expect_cluster_alert(world)
+    time.sleep(BOOT_TIME)  # The alert of an earlier step may still be open, and then no time has passed.
     _power_on(world, chance.sample(members, len(members)))
     restore(world, chance)
 
