@@ -13,6 +13,7 @@ import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.browser.test_page import AXE
+from tests.oidc import provider
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.timeout(120), pytest.mark.filterwarnings("ignore:.*deprecated")]
@@ -21,11 +22,8 @@ WORDS = "horse battery"
 
 @pytest.fixture
 def issuer() -> Iterator[str]:
-    import oidc_provider_mock
-
-    park = oidc_provider_mock.User(sub="1", claims={"preferred_username": "park", "groups": ["operators"]})
-    with oidc_provider_mock.run_server_in_thread(user_claims=[park]) as server:
-        yield f"http://localhost:{server.server_port}"
+    with provider("park", ["operators"]) as url:
+        yield url
 
 
 @pytest.fixture

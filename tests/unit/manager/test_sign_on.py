@@ -29,10 +29,12 @@ from hasys.manager.signon import Member, SignOn
 from hasys.manager.signon.openid import PATIENCE
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import ConfigRefused, Refused, Unavailable
+from tests.oidc import provider
 
 pytestmark = [
     pytest.mark.anyio,
     pytest.mark.filterwarnings("ignore:.*deprecated"),  # the provider's, and ldap3's
+    pytest.mark.filterwarnings("ignore:'OpenIDCode.generate_user_info' does not accept"),  # the provider's
 ]
 BACK = "https://manager:7443/signed-on"
 
@@ -55,11 +57,8 @@ def clock() -> Clock:
 @pytest.fixture(scope="module")
 def issuer() -> Iterator[str]:
     """A provider on loopback that knows Kim."""
-    import oidc_provider_mock
-
-    kim = oidc_provider_mock.User(sub="1", claims={"preferred_username": "kim", "groups": ["operators", "plant 1"]})
-    with oidc_provider_mock.run_server_in_thread(user_claims=[kim]) as server:
-        yield f"http://localhost:{server.server_port}"
+    with provider("kim", ["operators", "plant 1"]) as url:
+        yield url
 
 
 @pytest.fixture

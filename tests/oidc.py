@@ -1,0 +1,32 @@
+"""Runs an OpenID Connect provider on loopback for tests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from operator import attrgetter
+
+import pytest
+
+
+@contextmanager
+def provider(user: str, groups: list[str]) -> Iterator[str]:
+    """Yield the issuer URL of a provider that knows one user."""
+    import oidc_provider_mock
+
+    claims = oidc_provider_mock.User(sub="1", claims={"preferred_username": user, "groups": groups})
+    with pytest.MonkeyPatch.context() as patch:
+        _port_mock(patch)
+        with oidc_provider_mock.run_server_in_thread(user_claims=[claims]) as server:
+            yield f"http://localhost:{server.server_port}"
+
+
+def _port_mock(patch: pytest.MonkeyPatch) -> None:
+    """Supply what the mock needs of the server API that Authlib 1.10 removed. hasys uses only Authlib's client."""
+    from authlib.oauth2.rfc6749 import OAuth2Request
+    from oidc_provider_mock._app import OpenIDCode
+
+    for name in ("redirect_uri", "data"):
+        patch.setattr(OAuth2Request, name, property(attrgetter(f"payload.{name}")), raising=False)
+    patch.setattr(OpenIDCode, "get_client_claims", lambda grant, _: {"iss": grant.get_jwt_config(grant)["iss"]})
+    patch.setattr(OpenIDCode, "resolve_client_private_key", lambda grant, _: grant.get_jwt_config(grant)["key"])
