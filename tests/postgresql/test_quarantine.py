@@ -141,6 +141,12 @@ async def test_the_wal_of_a_diverged_standby_does_not_count_as_confirmation(
 ) -> None:
     """The standby reports its position on the old timeline, which is ahead of everything on the new one."""
     primary, partner, third = three.primary, three.partner, three.third
+    # A standby requests WAL from the start of its last segment. The server refuses at once, and the standby reports no
+    # position, unless that segment also contains the fork. So the diverged WAL goes at the start of a new segment.
+    await primary.ask("select pg_switch_wal()")
+    await primary.ask("insert into r values (0)")
+    shared = await primary.one("select (pg_current_wal_flush_lsn() - '0/0')::bigint")
+    await three.until(lambda: third.copy.standing.position >= shared)
     await third.power_off()
     await primary.ask("insert into r select generate_series(1, 2000)")
     for node in (primary, partner):
