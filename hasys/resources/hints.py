@@ -37,6 +37,7 @@ class Hints:
         self._addresses: list[bytes] = []
         """As the kernel listed them last."""
         self._waiting = threading.Lock()
+        self._closing = threading.Lock()
         self._quiet = 0
         self._closed = False
 
@@ -64,10 +65,13 @@ class Hints:
         return self._addresses != before
 
     def close(self) -> None:
-        """End a wait and give the sockets back."""
-        self._closed = True
-        os.eventfd_write(self._over, 1)
-        with self._waiting:
-            self._events.close()
-            self._kernel.close()
-            os.close(self._over)
+        """End a pending wait and close the descriptors. Repeated and concurrent calls are safe."""
+        with self._closing:
+            if self._closed:
+                return
+            self._closed = True
+            os.eventfd_write(self._over, 1)
+            with self._waiting:
+                self._events.close()
+                self._kernel.close()
+                os.close(self._over)

@@ -31,8 +31,16 @@ def sockets_closed(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr("hasys.resources.addresses.Hints", tracked)
     yield
     for hints in opened:
-        if not hints._closed:
-            hints.close()
+        hints.close()  # Addresses.close() may have left this to a thread that has not run yet.
+
+
+def test_closing_twice_does_not_touch_a_reused_descriptor() -> None:
+    first = Hints()
+    first.close()
+    second = Hints()
+    first.close()
+    second.close()
+    assert second.wait() is None
 
 
 class Waiters:
