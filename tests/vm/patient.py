@@ -10,6 +10,8 @@ import sys
 from hasys.store.raft import accepting, transport
 
 SECONDS = 60.0
+CLIENT_FACTOR = 10.0
+"""The factor by which the command's own connection timeouts are extended."""
 
 
 def be_patient() -> None:
@@ -17,7 +19,9 @@ def be_patient() -> None:
 
 
 if __name__ == "__main__":
+    from hasys.api.client.calling import Servers
     from hasys.cli.main import app
 
     be_patient()
+    Servers._slack = lambda _: CLIENT_FACTOR
     app(sys.argv[1:], prog_name="hasys")

@@ -5,14 +5,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 
 import pytest
 
-from hasys.lab.cluster import hasys_command
 from hasys.lab.shell import until
 from tests.proofs import proves
-from tests.vm.guests import NET, NODES, READY, SLOW, missing
+from tests.vm.guests import NET, NODES, READY, ROOT, SLOW, missing
 from tests.vm.servers import furnish
 from tests.vm.test_volume_cluster import Clustered, ready, whole
 
@@ -24,12 +24,14 @@ pytestmark = [
 
 SIZE = 400 << 20
 """Bytes of each disk: an empty MariaDB has 150 MB."""
-HASYS = f"HOME=/root {' '.join(hasys_command())} --context /cluster/client/client.yaml"
+# In an emulated guest, a TLS handshake takes longer than the second that the command allows a server.
+HASYS = f"HOME=/root PYTHONPATH={ROOT} {sys.executable} -m tests.vm.patient --context /cluster/client/client.yaml"
 
 
 class WithServer(Clustered):
     """Each guest has the server's programs, and room for its data."""
 
+    PATIENT = True
     LIGHT = False  # a new MariaDB reserves more addresses than a process of User Mode Linux has
 
     def _disks(self, name: str) -> list[str]:
