@@ -18,6 +18,7 @@ EXCLUSIVE = (
     # An upper bound on elapsed time is part of what these tests prove.
     "tests/lab/test_agent_process.py::test_the_old_node_of_a_switchover_releases_an_address_in_milliseconds",
     "tests/lab/test_agent_process.py::test_the_new_node_of_a_switchover_has_the_address_in_place_before_the_permit",
+    "tests/lab/test_agent_process.py::test_thirty_two_groups_of_three_resources_run_within_seconds",
     "tests/lab/test_guard_process.py::test_a_lease_that_ends_fences_everything_before_its_end",
     "tests/lab/test_guard_process.py::test_a_revoked_group_is_fenced_agent_first_and_its_release_is_told",
     "tests/lab/test_guard_gate.py::test_a_flushed_gate_is_closed_again_at_once",
