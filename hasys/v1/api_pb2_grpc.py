@@ -27,7 +27,8 @@ if _version_not_supported:
 
 
 class ResourcesStub:
-    """Missing associated documentation comment in .proto file."""
+    """Reads and writes the objects of the cluster.
+    """
 
     def __init__(self, channel):
         """Constructor.
@@ -83,63 +84,67 @@ class ResourcesStub:
 
 
 class ResourcesServicer:
-    """Missing associated documentation comment in .proto file."""
+    """Reads and writes the objects of the cluster.
+    """
 
     def Apply(self, request, context):
-        """All objects or none. Refusals name each fault.
+        """Stores all objects or none. A validation error lists every invalid field.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Get(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns one object.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def List(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns the objects that match the filters.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Watch(self, request, context):
-        """From a resource version on; OUT_OF_RANGE says: relist.
+        """Streams the changes after a resource version. On OUT_OF_RANGE the client must list the objects again.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Delete(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Requests the deletion of one object.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Report(self, request, context):
-        """Observed state, written by agents; spec is left alone. Also records events.
+        """Stores the state that an agent observed, and records its events. The spec does not change.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ChangeCopies(self, request, context):
-        """Which copies of a database may take over; asked for by the node that runs its group.
+        """Changes which replicas of a database may take over. The node that runs the group calls this.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ChangeCopySet(self, request, context):
-        """Which copies of a group's directories have everything; asked for by the node that writes, or begins to.
+        """Changes the in-sync set of a group's directories. The primary calls this, or a node that is becoming the primary.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SaveFile(self, request, context):
-        """The node with the group found a ConfigFile edited.
+        """Stores the new content of a ConfigFile that was edited on the node that runs the group.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -202,7 +207,8 @@ def add_ResourcesServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Resources:
-    """Missing associated documentation comment in .proto file."""
+    """Reads and writes the objects of the cluster.
+    """
 
     @staticmethod
     def Apply(request,
@@ -449,7 +455,8 @@ class Resources:
 
 
 class OperationsStub:
-    """Missing associated documentation comment in .proto file."""
+    """Creates and reads operations such as switchovers and drains.
+    """
 
     def __init__(self, channel):
         """Constructor.
@@ -475,22 +482,26 @@ class OperationsStub:
 
 
 class OperationsServicer:
-    """Missing associated documentation comment in .proto file."""
+    """Creates and reads operations such as switchovers and drains.
+    """
 
     def Create(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Creates an operation.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Get(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns one operation.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def List(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns operations, optionally those of one group.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -522,7 +533,8 @@ def add_OperationsServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Operations:
-    """Missing associated documentation comment in .proto file."""
+    """Creates and reads operations such as switchovers and drains.
+    """
 
     @staticmethod
     def Create(request,
@@ -607,7 +619,8 @@ class Operations:
 
 
 class StatusStub:
-    """Missing associated documentation comment in .proto file."""
+    """Reports the state of the cluster, its nodes and its groups.
+    """
 
     def __init__(self, channel):
         """Constructor.
@@ -628,16 +641,19 @@ class StatusStub:
 
 
 class StatusServicer:
-    """Missing associated documentation comment in .proto file."""
+    """Reports the state of the cluster, its nodes and its groups.
+    """
 
     def Get(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns the current status.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Watch(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Streams the status as it changes.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -664,7 +680,8 @@ def add_StatusServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Status:
-    """Missing associated documentation comment in .proto file."""
+    """Reports the state of the cluster, its nodes and its groups.
+    """
 
     @staticmethod
     def Get(request,
@@ -722,7 +739,7 @@ class Status:
 
 
 class WhatIfStub:
-    """What would follow now, by the code that decides. Changes nothing.
+    """Predicts the effect of an operation or a fault by running the real placement code. It changes nothing.
     """
 
     def __init__(self, channel):
@@ -739,11 +756,12 @@ class WhatIfStub:
 
 
 class WhatIfServicer:
-    """What would follow now, by the code that decides. Changes nothing.
+    """Predicts the effect of an operation or a fault by running the real placement code. It changes nothing.
     """
 
     def Ask(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns the prediction for one operation or fault.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -765,7 +783,7 @@ def add_WhatIfServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class WhatIf:
-    """What would follow now, by the code that decides. Changes nothing.
+    """Predicts the effect of an operation or a fault by running the real placement code. It changes nothing.
     """
 
     @staticmethod
@@ -797,7 +815,8 @@ class WhatIf:
 
 
 class NodesStub:
-    """About one machine. Its own store answers, and the others pass the call on to it: with or without a leader.
+    """Inspects one machine, with or without a leader. The store on that machine responds; other stores forward the call to
+    it.
     """
 
     def __init__(self, channel):
@@ -824,24 +843,26 @@ class NodesStub:
 
 
 class NodesServicer:
-    """About one machine. Its own store answers, and the others pass the call on to it: with or without a leader.
+    """Inspects one machine, with or without a leader. The store on that machine responds; other stores forward the call to
+    it.
     """
 
     def Inventory(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns the interfaces, disks, file systems, units and users of the machine.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Logs(self, request, context):
-        """The newest lines, then with follow every new one.
+        """Streams the newest log lines. With `follow`, it continues with every new line.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TryMonitor(self, request, context):
-        """One look of a monitor, stored or not yet. Nothing follows from it.
+        """Runs one check of a monitor, which need not be stored yet. The result triggers no action.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -874,7 +895,8 @@ def add_NodesServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Nodes:
-    """About one machine. Its own store answers, and the others pass the call on to it: with or without a leader.
+    """Inspects one machine, with or without a leader. The store on that machine responds; other stores forward the call to
+    it.
     """
 
     @staticmethod
@@ -960,7 +982,7 @@ class Nodes:
 
 
 class MaintenanceStub:
-    """Members of the cluster, backup. For administrators only.
+    """Manages cluster membership, backups and sites. Only administrators may call it.
     """
 
     def __init__(self, channel):
@@ -1007,51 +1029,55 @@ class MaintenanceStub:
 
 
 class MaintenanceServicer:
-    """Members of the cluster, backup. For administrators only.
+    """Manages cluster membership, backups and sites. Only administrators may call it.
     """
 
     def ListMembers(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns the members of the cluster.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AddMember(self, request, context):
-        """A voter or witness first copies the log, and votes once it has caught up. A known name gets new addresses.
+        """Adds a member, or updates the addresses of an existing one. A new voter or witness first replicates the log and
+        votes only after it has caught up.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RemoveMember(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Removes a member from the cluster.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Backup(self, request, context):
-        """The whole state at one version: a header, the data, and in the last message the checksum.
+        """Streams the complete state at one version: a header, the data, and the checksum in the last message.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ConfirmSite(self, request, context):
-        """An operator swears that no other site has taken over while everybody at this one was off.
+        """Records an operator's confirmation that no other site took over while all members at this site were off.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def YieldSite(self, request, context):
-        """Two sites serve: this one ends, and its members copy the log of the other.
+        """Resolves a conflict in which two sites serve. This site stops serving, and its members replicate the log of the
+        other site.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def MoveSite(self, request, context):
-        """Everything goes on at another site, once no group runs and its data are there.
+        """Switches the cluster over to another site, once no group runs and the data has arrived there.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -1104,7 +1130,7 @@ def add_MaintenanceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Maintenance:
-    """Members of the cluster, backup. For administrators only.
+    """Manages cluster membership, backups and sites. Only administrators may call it.
     """
 
     @staticmethod

@@ -18,7 +18,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class Todo(_message.Message):
-    """What the next start of a store does to its log, see hasys/store/histories.py."""
+    """Describes the change that a store makes to its log at its next start. See hasys/store/histories.py."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -26,9 +26,9 @@ class Todo(_message.Message):
     BEGIN_FIELD_NUMBER: _builtins.int
     JOIN_FIELD_NUMBER: _builtins.int
     name: _builtins.str
-    """what the files of the old log are called from then on"""
+    """The name under which the files of the old log are kept."""
     join: _builtins.bytes
-    """make room for another site's log; the members known so far"""
+    """Set the log aside to receive the log of another site. The value holds the members known so far."""
     @_builtins.property
     def begin(self) -> Global___History: ...
     def __init__(
@@ -50,6 +50,8 @@ Global___Todo: _TypeAlias = Todo  # noqa: Y015
 
 @_typing.final
 class History(_message.Message):
+    """Holds the initial state of a new cluster generation."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     INDEX_FIELD_NUMBER: _builtins.int
