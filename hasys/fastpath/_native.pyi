@@ -1,4 +1,7 @@
-"""In C, in this directory. What is not named here goes through the module's objects as it does without it."""
+"""Types of the C extension in this directory.
+
+The extension handles only the common cases. Everything else goes through the same Python objects as without it.
+"""
 
 import ssl
 import threading
@@ -20,7 +23,7 @@ from hasys.replication.writer import Writer
 Files: TypeAlias = tuple[tuple[dict[Id, Node], dict[Node, int]], ...]
 
 class Pipe:
-    """One connection of :class:`hasys.directories.links.Link`."""
+    """The fast path for one connection of a :class:`hasys.directories.links.Link`."""
 
     def __new__(
         cls,
@@ -42,7 +45,7 @@ class Pipe:
     def ready(self, events: int) -> None: ...
 
 class Requests:
-    """Of one mount, in place of :meth:`hasys.fuse.connection.Connection.ready`."""
+    """The FUSE request handler of one mount. It replaces :meth:`hasys.fuse.connection.Connection.ready`."""
 
     def __new__(
         cls,
@@ -57,7 +60,7 @@ class Requests:
     def ready(self, _events: int) -> None: ...
 
 class Syncs(Reference):
-    """In place of :class:`hasys.fuse.syncs.Syncs`."""
+    """A replacement for :class:`hasys.fuse.syncs.Syncs` that runs fsync in threads."""
 
 def entries(
     directory: int,
@@ -71,4 +74,4 @@ def entries(
     make: type[Entry],
     /,
 ) -> list[Entry | bytes | None]:
-    """For each name what has it; None: nothing; the name itself: Python has to look."""
+    """Return for each name its entry, None if it does not exist, or the name itself if Python must scan it."""

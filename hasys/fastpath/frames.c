@@ -1,4 +1,5 @@
-/* What comes in on a connection: bytes of files, fsync and confirmations are dealt with here, the rest in Python. */
+/* Receives frames on a connection. Writes, fsyncs and acknowledgments are handled here, and all other frames in
+   Python. */
 
 #include "fastpath.h"
 
@@ -9,49 +10,52 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-PyObject *pipe_take(PyObject *object, PyObject *unused)
+PyObject *pipe_receive(PyObject *object, PyObject *unused)
 {
     Pipe *self = (Pipe *)object;
     (void)unused;
-    ssize_t size = recv(self->fd, self->raw + self->raw_end, TAKEN + SEALED - self->raw_end, MSG_DONTWAIT);
+    ssize_t size = recv(self->fd, self->cipher + self->cipher_end, RECV_BYTES + ENCRYPTED_RECORD - self->cipher_end,
+                        MSG_DONTWAIT);
     if (size < 0)
         return PyErr_SetFromErrno(PyExc_OSError);
-    self->raw_end += (size_t)size;
+    self->cipher_end += (size_t)size;
     return PyLong_FromSsize_t(size);
 }
 
-/* Room for a record behind what is there, and for all of the next frame. */
-static int make_room(Pipe *self, size_t frame)
+/* Make space in the plaintext buffer for one more TLS record, and for the whole of the next frame. */
+static int reserve(Pipe *self, size_t frame_size)
 {
-    size_t rest = self->end - self->at, need = BEGIN + (frame > rest ? frame : rest) + RECORD;
+    size_t rest = self->end - self->start;
+    size_t required = FRAME_START + (frame_size > rest ? frame_size : rest) + TLS_RECORD;
     if (rest == 0)
-        self->at = self->end = BEGIN;
-    if (self->size - self->end >= RECORD && self->size - self->at >= frame)
+        self->start = self->end = FRAME_START;
+    if (self->capacity - self->end >= TLS_RECORD && self->capacity - self->start >= frame_size)
         return 0;
-    char *text = self->text;
-    if (self->size < need) {
-        need = (need + PAGE - 1) / PAGE * PAGE;
-        if ((text = aligned_alloc(PAGE, need)) == NULL) {
+    char *plain = self->plain;
+    if (self->capacity < required) {
+        required = (required + PAGE_BYTES - 1) / PAGE_BYTES * PAGE_BYTES;
+        if ((plain = aligned_alloc(PAGE_BYTES, required)) == NULL) {
             PyErr_NoMemory();
             return -1;
         }
-        self->size = need;
+        self->capacity = required;
     }
-    memmove(text + BEGIN, self->text + self->at, rest);
-    if (text != self->text)
-        free(self->text);
-    self->text = text;
-    self->at = BEGIN;
-    self->end = BEGIN + rest;
+    memmove(plain + FRAME_START, self->plain + self->start, rest);
+    if (plain != self->plain)
+        free(self->plain);
+    self->plain = plain;
+    self->start = FRAME_START;
+    self->end = FRAME_START + rest;
     return 0;
 }
 
-/* The object with this id, and the files of its directory that were written. NULL without an exception: unknown. */
-static PyObject *find(Pipe *self, const char *id, PyObject **written)
+/* Return the node with this ID, and set `written` to the written files of its directory. Return NULL without an
+   exception if the ID is unknown. */
+static PyObject *find_node(Pipe *self, const char *id, PyObject **written)
 {
     PyObject *key = PyBytes_FromStringAndSize(id, 16), *node = NULL;
-    for (Py_ssize_t at = 0; key != NULL && node == NULL && at < PyTuple_Size(self->files); at++) {
-        PyObject *files = PyTuple_GetItem(self->files, at);
+    for (Py_ssize_t i = 0; key != NULL && node == NULL && i < PyTuple_Size(self->files); i++) {
+        PyObject *files = PyTuple_GetItem(self->files, i);
         node = PyDict_GetItemWithError(PyTuple_GetItem(files, 0), key);
         *written = PyTuple_GetItem(files, 1);
     }
@@ -59,51 +63,51 @@ static PyObject *find(Pipe *self, const char *id, PyObject **written)
     return Py_XNewRef(node);
 }
 
-/* Bytes of a file, as Disk.apply writes them; 0: this is not the common case, and nothing that counts was done. */
-static int apply(Pipe *self, PyObject *session, const char *body, size_t size, uint64_t number)
+/* Apply a write like Disk.apply. Return 0 in an uncommon case; the call then had no effect that matters. */
+static int apply_write(Pipe *self, PyObject *session, const char *body, size_t size, uint64_t number)
 {
-    PyObject *written, *node = find(self, body, &written);
+    PyObject *written, *node = find_node(self, body, &written);
     if (node == NULL)
         return PyErr_Occurred() ? -1 : 0;
-    long long kind = number_of(node, s_kind), fd = number_of(node, s_file);
-    uint64_t offset = get(body + 16, 8);
+    long long kind = get_int_attr(node, s_kind), fd = get_int_attr(node, s_file);
+    uint64_t offset = get_be(body + 16, 8);
     int result = kind < -1 || fd < -1 ? -1 : 0;
-    size -= WRITTEN_HEAD;
-    if (kind == REGULAR && fd >= 0 && offset <= (uint64_t)INT64_MAX - size
-        && write_at((int)fd, body + WRITTEN_HEAD, size, (off_t)offset) == size) {
-        PyObject *time = PyLong_FromLongLong((long long)get(body + 24, 8));
-        result = time == NULL || PyDict_SetItem(written, node, time) < 0 ? -1 : 1;
-        if (result > 0 && set_number(session, s_done, number) < 0)
+    size -= WRITE_HEADER;
+    if (kind == REGULAR_FILE && fd >= 0 && offset <= (uint64_t)INT64_MAX - size
+        && pwrite_all((int)fd, body + WRITE_HEADER, size, (off_t)offset) == size) {
+        PyObject *mtime = PyLong_FromLongLong((long long)get_be(body + 24, 8));
+        result = mtime == NULL || PyDict_SetItem(written, node, mtime) < 0 ? -1 : 1;
+        if (result > 0 && set_int_attr(session, s_done, number) < 0)
             result = -1;
-        Py_XDECREF(time);
+        Py_XDECREF(mtime);
     }
     Py_DECREF(node);
     return result;
 }
 
-/* fsync of a file, as Session does it: the answer confirms what came before, too. */
-static int flush(Pipe *self, PyObject *link, PyObject *session, const char *body, uint64_t number)
+/* Start an fsync like Session does. Its acknowledgment also covers all earlier changes. */
+static int start_fsync(Pipe *self, PyObject *link, PyObject *session, const char *body, uint64_t number)
 {
-    PyObject *written, *node = get(body, 4) == 16 ? find(self, body + 4, &written) : NULL;
+    PyObject *written, *node = get_be(body, 4) == 16 ? find_node(self, body + 4, &written) : NULL;
     if (node == NULL)
         return PyErr_Occurred() ? -1 : 0;
-    int data_only = body[20] != 0, copy = -1, result = 0;
-    long long fd = number_of(node, s_file);
-    long long done = number_of(session, s_done), confirmed = number_of(session, s_confirmed);
+    int data_only = body[20] != 0, fd_copy = -1, result = 0;
+    long long fd = get_int_attr(node, s_file);
+    long long done = get_int_attr(session, s_done), confirmed = get_int_attr(session, s_confirmed);
     if (fd < -1 || done < -1 || confirmed < -1)
         result = -1;
-    else if (fd >= 0 && (data_only || !is_stamped(written, node)) && (copy = dup((int)fd)) >= 0) {
-        PyObject *then = PyObject_GetAttr(session, s_flushed), *count = PyLong_FromUnsignedLongLong(number);
-        if (then == NULL || count == NULL)
+    else if (fd >= 0 && (data_only || !has_pending_mtime(written, node)) && (fd_copy = dup((int)fd)) >= 0) {
+        PyObject *on_done = PyObject_GetAttr(session, s_flushed), *number_object = PyLong_FromUnsignedLongLong(number);
+        if (on_done == NULL || number_object == NULL)
             result = -1;
         else
-            result = syncs_begin(self->syncs, copy, data_only, then, count, link) < 0 ? -1 : 1;
-        Py_XDECREF(then);
-        Py_XDECREF(count);
+            result = syncs_submit(self->syncs, fd_copy, data_only, on_done, number_object, link) < 0 ? -1 : 1;
+        Py_XDECREF(on_done);
+        Py_XDECREF(number_object);
         if (result > 0 && number > (uint64_t)done) {
-            if (confirmed == done && set_number(session, s_confirmed, number) < 0)
+            if (confirmed == done && set_int_attr(session, s_confirmed, number) < 0)
                 result = -1;
-            if (result > 0 && set_number(session, s_done, number) < 0)
+            if (result > 0 && set_int_attr(session, s_done, number) < 0)
                 result = -1;
         }
     }
@@ -111,15 +115,15 @@ static int flush(Pipe *self, PyObject *link, PyObject *session, const char *body
     return result;
 }
 
-/* A frame that Python looks at: it may keep the bytes. */
-static int tell(Pipe *self, PyObject *link, PyObject *received, int kind, uint64_t number, const char *body,
-                size_t size)
+/* Pass a frame to Python. The body is copied, because Python may keep it. */
+static int dispatch_frame(Pipe *self, PyObject *link, PyObject *on_message, int kind, uint64_t number, const char *body,
+                          size_t size)
 {
     PyObject *bytes = PyBytes_FromStringAndSize(body, (Py_ssize_t)size);
     PyObject *view = bytes == NULL ? NULL : PyMemoryView_FromObject(bytes);
     PyObject *message = view == NULL ? NULL : PyObject_CallMethod(self->wire, "unpack", "iO", kind, view);
     PyObject *result = message == NULL ? NULL
-                     : PyObject_CallFunction(received, "OKO", link, (unsigned long long)number, message);
+                     : PyObject_CallFunction(on_message, "OKO", link, (unsigned long long)number, message);
     Py_XDECREF(bytes);
     Py_XDECREF(view);
     Py_XDECREF(message);
@@ -127,157 +131,163 @@ static int tell(Pipe *self, PyObject *link, PyObject *received, int kind, uint64
     return result == NULL ? -1 : 0;
 }
 
-/* All frames that are complete now. `session`: to whom bytes of files may be written at once; NULL: ask. */
-static int frames(Pipe *self, PyObject *link, PyObject *received, PyObject **session)
+/* Process all complete frames. `session` caches the session that may apply writes directly, or is NULL if it must be
+   looked up. */
+static int process_frames(Pipe *self, PyObject *link, PyObject *on_message, PyObject **session)
 {
-    while (self->end - self->at >= FRAME_HEAD) {
-        const char *head = self->text + self->at, *body = head + FRAME_HEAD;
-        uint64_t size = get(head, 4), number = get(head + 5, 8);
-        int kind = (unsigned char)head[4], done = 0;
-        if (size > self->largest) {
+    while (self->end - self->start >= FRAME_HEADER) {
+        const char *header = self->plain + self->start, *body = header + FRAME_HEADER;
+        uint64_t size = get_be(header, 4), number = get_be(header + 5, 8);
+        int kind = (unsigned char)header[4], handled = 0;
+        if (size > self->max_frame_size) {
             PyObject *malformed = PyObject_GetAttrString(self->wire, "Malformed");
             if (malformed != NULL)
                 PyErr_Format(malformed, "a frame of %llu bytes: %llu are allowed", (unsigned long long)size,
-                             self->largest);
+                             self->max_frame_size);
             Py_XDECREF(malformed);
             return -1;
         }
-        self->need = FRAME_HEAD + size;
-        if (self->end - self->at < self->need)
+        self->frame_size = FRAME_HEADER + size;
+        if (self->end - self->start < self->frame_size)
             return 0;
-        self->at += self->need;
-        self->need = FRAME_HEAD;
-        int writes = kind == WRITTEN && size >= WRITTEN_HEAD;
-        int syncs = kind == FLUSH && size == 21 && self->syncs != Py_None;
-        if (self->direct != Py_None && (writes || syncs)) {
-            if (*session == NULL && (*session = PyObject_CallFunctionObjArgs(self->direct, link, NULL)) == NULL)
+        self->start += self->frame_size;
+        self->frame_size = FRAME_HEADER;
+        int is_write = kind == WRITTEN && size >= WRITE_HEADER;
+        int is_fsync = kind == FLUSH && size == 21 && self->syncs != Py_None;
+        if (self->get_session != Py_None && (is_write || is_fsync)) {
+            if (*session == NULL && (*session = PyObject_CallFunctionObjArgs(self->get_session, link, NULL)) == NULL)
                 return -1;
             if (*session != Py_None)
-                done = writes ? apply(self, *session, body, size, number) : flush(self, link, *session, body, number);
-        } else if ((kind == APPLIED || kind == FLUSHED) && size == 0 && self->confirmed != Py_None) {
-            done = pending_confirmed(self->pending, link, number, kind == FLUSHED);
-            if (done == 0) {
+                handled = is_write ? apply_write(self, *session, body, size, number)
+                                   : start_fsync(self, link, *session, body, number);
+        } else if ((kind == APPLIED || kind == FLUSHED) && size == 0 && self->on_confirmed != Py_None) {
+            handled = pending_acknowledge(self->pending, link, number, kind == FLUSHED);
+            if (handled == 0) {
                 PyObject *synced = kind == FLUSHED ? Py_True : Py_False;
-                PyObject *result = PyObject_CallFunction(self->confirmed, "OKO", link, (unsigned long long)number, synced);
-                done = result == NULL ? -1 : 1;
+                PyObject *result = PyObject_CallFunction(self->on_confirmed, "OKO", link, (unsigned long long)number,
+                                                         synced);
+                handled = result == NULL ? -1 : 1;
                 Py_XDECREF(result);
             }
         }
-        if (done < 0)
+        if (handled < 0)
             return -1;
-        if (!done) {
-            self->told = 1;
-            Py_CLEAR(*session);  /* it may be another one, or wait for something, after this */
-            if (tell(self, link, received, kind, number, body, size) < 0
-                || (done = is_attribute(link, s_open, Py_True)) < 0)
+        if (!handled) {
+            self->dispatched = 1;
+            Py_CLEAR(*session);  /* After this frame the session may be another one, or may be waiting. */
+            if (dispatch_frame(self, link, on_message, kind, number, body, size) < 0
+                || (handled = is_attr_same(link, s_open, Py_True)) < 0)
                 return -1;
-            if (!done)
+            if (!handled)
                 return 1;
         }
     }
     return 0;
 }
 
-/* What the session did is confirmed as Session.confirm does it. */
-static int confirm(PyObject *link, PyObject *session)
+/* Acknowledge the changes that the session has applied, like Session.confirm. */
+static int acknowledge(PyObject *link, PyObject *session)
 {
-    long long done = number_of(session, s_done), confirmed = number_of(session, s_confirmed);
+    long long done = get_int_attr(session, s_done), confirmed = get_int_attr(session, s_confirmed);
     if (done < -1 || confirmed < -1)
         return -1;
     if (done <= confirmed)
         return 0;
-    return set_number(session, s_confirmed, (uint64_t)done) < 0 ? -1 : pipe_say(link, APPLIED, (uint64_t)done);
+    return set_int_attr(session, s_confirmed, (uint64_t)done) < 0 ? -1 : pipe_send_empty(link, APPLIED, (uint64_t)done);
 }
 
-/* Decrypts one record to the end of the text. */
-static int unseal(Pipe *self, const char *record, size_t size)
+/* Decrypt one TLS record and append it to the plaintext buffer. */
+static int decrypt_record(Pipe *self, const char *record, size_t size)
 {
-    if (call(self->acquire) < 0)
+    if (call_no_args(self->acquire) < 0)
         return -1;
-    int result = call_with(self->feed, record, size);
-    PyObject *view = result < 0 ? NULL : PyMemoryView_FromMemory(self->text + self->end, RECORD, PyBUF_WRITE);
-    PyObject *got = view == NULL ? NULL : PyObject_CallFunction(self->open, "iO", RECORD, view);
+    int result = call_with_buffer(self->bio_write, record, size);
+    PyObject *view = result < 0 ? NULL : PyMemoryView_FromMemory(self->plain + self->end, TLS_RECORD, PyBUF_WRITE);
+    PyObject *count = view == NULL ? NULL : PyObject_CallFunction(self->tls_read, "iO", TLS_RECORD, view);
     Py_XDECREF(view);
-    long long fresh = got == NULL ? -1 : PyLong_AsLongLong(got);
-    Py_XDECREF(got);
-    if (got == NULL && result == 0 && PyErr_ExceptionMatches(self->more)) {
-        PyErr_Clear();  /* this record was for TLS itself */
-        fresh = 0;
+    long long decrypted = count == NULL ? -1 : PyLong_AsLongLong(count);
+    Py_XDECREF(count);
+    if (count == NULL && result == 0 && PyErr_ExceptionMatches(self->want_read_error)) {
+        PyErr_Clear();  /* The record carried only TLS protocol data. */
+        decrypted = 0;
     }
-    if (call_anyway(self->release) < 0 || fresh < 0)
+    if (call_cleanup(self->release) < 0 || decrypted < 0)
         return -1;
-    self->end += (size_t)fresh;
+    self->end += (size_t)decrypted;
     return 0;
 }
 
-/* What has come, frame by frame. 0: `received` had nothing to do. */
-static int hear(Pipe *self, PyObject *link, PyObject *received)
+/* Decrypt the received records and process their frames. Return 0 if no frame was passed to `on_message`. */
+static int process_records(Pipe *self, PyObject *link, PyObject *on_message)
 {
     PyObject *session = NULL;
-    size_t at = 0;
+    size_t offset = 0;
     int result = 0;
-    self->told = 0;
-    while (result == 0 && self->raw_end - at >= 5) {
-        size_t size = 5 + (size_t)get(self->raw + at + 3, 2);
-        if (size > SEALED) {
+    self->dispatched = 0;
+    while (result == 0 && self->cipher_end - offset >= 5) {
+        size_t size = 5 + (size_t)get_be(self->cipher + offset + 3, 2);
+        if (size > ENCRYPTED_RECORD) {
             PyErr_SetString(PyExc_ConnectionError, "this is no TLS");
             result = -1;
-        } else if (self->raw_end - at < size)
+        } else if (self->cipher_end - offset < size)
             break;
-        else if ((result = make_room(self, self->need)) == 0 && (result = unseal(self, self->raw + at, size)) == 0) {
-            at += size;
-            result = frames(self, link, received, &session);
+        else if ((result = reserve(self, self->frame_size)) == 0
+                 && (result = decrypt_record(self, self->cipher + offset, size)) == 0) {
+            offset += size;
+            result = process_frames(self, link, on_message, &session);
         }
     }
-    if (at) {
-        memmove(self->raw, self->raw + at, self->raw_end - at);
-        self->raw_end -= at;
+    if (offset) {
+        memmove(self->cipher, self->cipher + offset, self->cipher_end - offset);
+        self->cipher_end -= offset;
     }
     if (result == 0 && session != NULL && session != Py_None)
-        result = confirm(link, session);
+        result = acknowledge(link, session);
     Py_XDECREF(session);
-    return result < 0 ? -1 : self->told;
+    return result < 0 ? -1 : self->dispatched;
 }
 
 /* hear(link, received) */
-PyObject *pipe_hear(PyObject *object, PyObject *arguments)
+PyObject *pipe_process(PyObject *object, PyObject *arguments)
 {
-    PyObject *link, *received;
-    if (!PyArg_ParseTuple(arguments, "OO", &link, &received))
+    PyObject *link, *on_message;
+    if (!PyArg_ParseTuple(arguments, "OO", &link, &on_message))
         return NULL;
-    int told = hear((Pipe *)object, link, received);
-    return told < 0 ? NULL : PyBool_FromLong(told);
+    int dispatched = process_records((Pipe *)object, link, on_message);
+    return dispatched < 0 ? NULL : PyBool_FromLong(dispatched);
 }
 
-/* Link.ready, if there is something to read and nothing else. What was wrong, Python hears. */
+/* Handle the event like Link.ready if the socket is readable and nothing else happened. Errors are passed to Python. */
 PyObject *pipe_ready(PyObject *object, PyObject *events)
 {
     Pipe *self = (Pipe *)object;
     PyObject *link = Py_NewRef(self->link), *result = NULL;
-    int simple = PyLong_AsLong(events) == EPOLLIN ? is_attribute(link, s_pipe, object) : 0;
-    if (simple > 0) {
-        ssize_t size = recv(self->fd, self->raw + self->raw_end, TAKEN + SEALED - self->raw_end, MSG_DONTWAIT);
+    int fast_path = PyLong_AsLong(events) == EPOLLIN ? is_attr_same(link, s_pipe, object) : 0;
+    if (fast_path > 0) {
+        ssize_t size = recv(self->fd, self->cipher + self->cipher_end, RECV_BYTES + ENCRYPTED_RECORD - self->cipher_end,
+                            MSG_DONTWAIT);
         if (size > 0) {
-            self->raw_end += (size_t)size;
-            int told = hear(self, link, self->received);
-            result = told == 0 ? Py_NewRef(Py_None) : told > 0 ? PyObject_CallMethod(link, "heard", NULL) : NULL;
+            self->cipher_end += (size_t)size;
+            int dispatched = process_records(self, link, self->on_message);
+            result = dispatched == 0 ? Py_NewRef(Py_None)
+                   : dispatched > 0 ? PyObject_CallMethod(link, "heard", NULL) : NULL;
         } else if (size < 0 && errno == EAGAIN)
             result = Py_NewRef(Py_None);
         else if (size < 0)
             PyErr_SetFromErrno(PyExc_OSError);
         else
-            simple = 0;
+            fast_path = 0;
     }
-    if (simple == 0)
+    if (fast_path == 0)
         result = PyObject_CallMethodObjArgs(link, s_ready, events, NULL);
     else if (result == NULL && PyErr_ExceptionMatches(PyExc_Exception)) {
-        PyObject *type, *value, *trace;
-        PyErr_Fetch(&type, &value, &trace);
-        PyErr_NormalizeException(&type, &value, &trace);
+        PyObject *type, *value, *traceback;
+        PyErr_Fetch(&type, &value, &traceback);
+        PyErr_NormalizeException(&type, &value, &traceback);
         result = PyObject_CallMethod(link, "heard", "O", value);
         Py_XDECREF(type);
         Py_XDECREF(value);
-        Py_XDECREF(trace);
+        Py_XDECREF(traceback);
     }
     Py_DECREF(link);
     return result;

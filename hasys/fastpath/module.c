@@ -1,4 +1,4 @@
-/* The module, and what its files share. */
+/* The module definition, and helper functions that the other files share. */
 
 #include "fastpath.h"
 
@@ -8,9 +8,9 @@
 #define DEFINE(name) PyObject *s_##name;
 NAMES(DEFINE)
 
-PyTypeObject *pipe_type, *answer_type;
+PyTypeObject *pipe_type, *reply_type;
 
-long long number_of(PyObject *object, PyObject *name)
+long long get_int_attr(PyObject *object, PyObject *name)
 {
     PyObject *value = PyObject_GetAttr(object, name);
     if (value == NULL)
@@ -20,7 +20,7 @@ long long number_of(PyObject *object, PyObject *name)
     return number == -1 && PyErr_Occurred() ? -2 : number;
 }
 
-int is_attribute(PyObject *object, PyObject *name, PyObject *expected)
+int is_attr_same(PyObject *object, PyObject *name, PyObject *expected)
 {
     PyObject *value = PyObject_GetAttr(object, name);
     if (value == NULL)
@@ -29,7 +29,7 @@ int is_attribute(PyObject *object, PyObject *name, PyObject *expected)
     return value == expected;
 }
 
-int set_number(PyObject *object, PyObject *name, uint64_t value)
+int set_int_attr(PyObject *object, PyObject *name, uint64_t value)
 {
     PyObject *number = PyLong_FromUnsignedLongLong(value);
     int result = number == NULL ? -1 : PyObject_SetAttr(object, name, number);
@@ -37,21 +37,21 @@ int set_number(PyObject *object, PyObject *name, uint64_t value)
     return result;
 }
 
-int is_stamped(PyObject *written, PyObject *node)
+int has_pending_mtime(PyObject *written, PyObject *node)
 {
-    PyObject *time = PyDict_GetItemWithError(written, node);
-    return time == NULL ? PyErr_Occurred() != NULL : PyObject_IsTrue(time);
+    PyObject *mtime = PyDict_GetItemWithError(written, node);
+    return mtime == NULL ? PyErr_Occurred() != NULL : PyObject_IsTrue(mtime);
 }
 
-size_t write_at(int fd, const char *data, size_t size, off_t offset)
+size_t pwrite_all(int fd, const char *data, size_t size, off_t offset)
 {
     size_t done = 0;
     Py_BEGIN_ALLOW_THREADS
     while (done < size) {
-        ssize_t wrote = pwrite(fd, data + done, size - done, offset + (off_t)done);
-        if (wrote > 0)
-            done += (size_t)wrote;
-        else if (wrote == 0 || errno != EINTR)
+        ssize_t count = pwrite(fd, data + done, size - done, offset + (off_t)done);
+        if (count > 0)
+            done += (size_t)count;
+        else if (count == 0 || errno != EINTR)
             break;
     }
     Py_END_ALLOW_THREADS
@@ -59,7 +59,7 @@ size_t write_at(int fd, const char *data, size_t size, off_t offset)
 }
 
 static PyMethodDef functions[] = {
-    {"entries", files_entries, METH_VARARGS, "See Bulk.entries."},
+    {"entries", scan_entries, METH_VARARGS, "See Bulk.entries."},
     {NULL, NULL, 0, NULL},
 };
 static struct PyModuleDef definition = {
@@ -81,8 +81,8 @@ PyMODINIT_FUNC PyInit__native(void)
     if (module == NULL)
         return NULL;
     pipe_type = add_type(module, "Pipe", &pipe_spec);
-    answer_type = add_type(module, "Answer", &answer_spec);
-    if (pipe_type == NULL || answer_type == NULL || add_type(module, "Requests", &requests_spec) == NULL
+    reply_type = add_type(module, "Answer", &reply_spec);
+    if (pipe_type == NULL || reply_type == NULL || add_type(module, "Requests", &requests_spec) == NULL
         || add_type(module, "Syncs", &syncs_spec) == NULL) {
         Py_DECREF(module);
         return NULL;

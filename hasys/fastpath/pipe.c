@@ -1,6 +1,6 @@
-/* A connection between two workers: frames go out as TLS records. What comes in is in frames.c.
+/* A connection between two workers. This file sends frames as TLS records, and frames.c receives them.
 
-The encryption is Python's own `ssl`. What is not the common case goes through hasys/directories/links.py. */
+   Python's `ssl` module does the encryption. Uncommon cases fall back to hasys/directories/links.py. */
 
 #include "fastpath.h"
 
@@ -9,15 +9,15 @@ The encryption is Python's own `ssl`. What is not the common case goes through h
 #include <string.h>
 #include <sys/socket.h>
 
-#define PIECE (1 << 16)                /* bytes that go out before the next ones are encrypted */
+#define CHUNK_BYTES (1 << 16)          /* This many bytes are sent before the next ones are encrypted. */
 
-/* Pipe(sock, tls, incoming, outgoing, lock, wire, files, direct, confirmed, pending, syncs): see _native.pyi. */
+/* Pipe(sock, tls, incoming, outgoing, lock, wire, files, direct, confirmed, pending, syncs). See _native.pyi. */
 static PyObject *pipe_new(PyTypeObject *type, PyObject *arguments, PyObject *keywords)
 {
-    PyObject *sock, *tls, *in, *out, *lock, *wire, *files, *direct, *confirmed, *pending, *syncs;
+    PyObject *sock, *tls, *incoming, *outgoing, *lock, *wire, *files, *get_session, *on_confirmed, *pending, *syncs;
     (void)keywords;
-    if (!PyArg_ParseTuple(arguments, "OOOOOOO!OOOO", &sock, &tls, &in, &out, &lock, &wire, &PyTuple_Type, &files,
-                          &direct, &confirmed, &pending, &syncs))
+    if (!PyArg_ParseTuple(arguments, "OOOOOOO!OOOO", &sock, &tls, &incoming, &outgoing, &lock, &wire, &PyTuple_Type,
+                          &files, &get_session, &on_confirmed, &pending, &syncs))
         return NULL;
     Pipe *self = (Pipe *)((allocfunc)PyType_GetSlot(type, Py_tp_alloc))(type, 0);
     if (self == NULL)
@@ -25,38 +25,38 @@ static PyObject *pipe_new(PyTypeObject *type, PyObject *arguments, PyObject *key
     self->fd = PyObject_AsFileDescriptor(sock);
     self->sock = Py_NewRef(sock);
     self->files = Py_NewRef(files);
-    self->direct = Py_NewRef(direct);
-    self->confirmed = Py_NewRef(confirmed);
+    self->get_session = Py_NewRef(get_session);
+    self->on_confirmed = Py_NewRef(on_confirmed);
     self->pending = Py_NewRef(pending);
     self->syncs = Py_NewRef(syncs);
     self->wire = Py_NewRef(wire);
-    self->seal = PyObject_GetAttrString(tls, "write");
-    self->open = PyObject_GetAttrString(tls, "read");
-    self->feed = PyObject_GetAttrString(in, "write");
-    self->drain = PyObject_GetAttrString(out, "read");
+    self->tls_write = PyObject_GetAttrString(tls, "write");
+    self->tls_read = PyObject_GetAttrString(tls, "read");
+    self->bio_write = PyObject_GetAttrString(incoming, "write");
+    self->bio_read = PyObject_GetAttrString(outgoing, "read");
     self->acquire = PyObject_GetAttrString(lock, "acquire");
     self->release = PyObject_GetAttrString(lock, "release");
-    PyObject *largest = PyObject_GetAttrString(wire, "LARGEST");
-    self->largest = largest == NULL ? 0 : PyLong_AsUnsignedLongLong(largest);
-    Py_XDECREF(largest);
+    PyObject *max_frame_size = PyObject_GetAttrString(wire, "LARGEST");
+    self->max_frame_size = max_frame_size == NULL ? 0 : PyLong_AsUnsignedLongLong(max_frame_size);
+    Py_XDECREF(max_frame_size);
     PyObject *ssl = PyImport_ImportModule("ssl");
-    self->more = ssl == NULL ? NULL : PyObject_GetAttrString(ssl, "SSLWantReadError");
+    self->want_read_error = ssl == NULL ? NULL : PyObject_GetAttrString(ssl, "SSLWantReadError");
     Py_XDECREF(ssl);
-    self->need = FRAME_HEAD;
-    self->raw = malloc(TAKEN + SEALED);
-    self->size = PAGE + PIECE + RECORD;
-    self->text = aligned_alloc(PAGE, self->size);
-    self->at = self->end = BEGIN;
-    if (self->raw == NULL || self->text == NULL)
+    self->frame_size = FRAME_HEADER;
+    self->cipher = malloc(RECV_BYTES + ENCRYPTED_RECORD);
+    self->capacity = PAGE_BYTES + CHUNK_BYTES + TLS_RECORD;
+    self->plain = aligned_alloc(PAGE_BYTES, self->capacity);
+    self->start = self->end = FRAME_START;
+    if (self->cipher == NULL || self->plain == NULL)
         PyErr_NoMemory();
-    PyObject *rest = PyErr_Occurred() ? NULL : PyObject_CallMethod(in, "read", NULL);
+    PyObject *rest = PyErr_Occurred() ? NULL : PyObject_CallMethod(incoming, "read", NULL);
     char *bytes;
-    Py_ssize_t size;  /* came with the last bytes of the handshake */
+    Py_ssize_t size;                   /* Data that arrived together with the end of the handshake. */
     if (rest != NULL && PyBytes_AsStringAndSize(rest, &bytes, &size) == 0) {
-        if (size > TAKEN)
+        if (size > RECV_BYTES)
             PyErr_SetString(PyExc_OverflowError, "too much came before the connection was ready");
         else
-            memcpy(self->raw, bytes, self->raw_end = (size_t)size);
+            memcpy(self->cipher, bytes, self->cipher_end = (size_t)size);
     }
     Py_XDECREF(rest);
     if (PyErr_Occurred())
@@ -67,19 +67,19 @@ static PyObject *pipe_new(PyTypeObject *type, PyObject *arguments, PyObject *key
 static void pipe_free(PyObject *object)
 {
     Pipe *self = (Pipe *)object;
-    PyObject **owned[] = {&self->more, &self->sock, &self->wire, &self->direct, &self->confirmed, &self->pending,
-                          &self->syncs, &self->files, &self->link, &self->received, &self->seal, &self->open,
-                          &self->feed, &self->drain, &self->acquire, &self->release};
-    for (size_t at = 0; at < sizeof owned / sizeof *owned; at++)
-        Py_CLEAR(*owned[at]);
-    free(self->raw);
-    free(self->text);
+    PyObject **owned[] = {&self->want_read_error, &self->sock, &self->wire, &self->get_session, &self->on_confirmed,
+                          &self->pending, &self->syncs, &self->files, &self->link, &self->on_message, &self->tls_write,
+                          &self->tls_read, &self->bio_write, &self->bio_read, &self->acquire, &self->release};
+    for (size_t i = 0; i < sizeof owned / sizeof *owned; i++)
+        Py_CLEAR(*owned[i]);
+    free(self->cipher);
+    free(self->plain);
     PyTypeObject *type = Py_TYPE(object);
     PyObject_Free(object);
     Py_DECREF(type);
 }
 
-int call_with(PyObject *function, const char *data, size_t size)
+int call_with_buffer(PyObject *function, const char *data, size_t size)
 {
     PyObject *view = PyMemoryView_FromMemory((char *)data, (Py_ssize_t)size, PyBUF_READ);
     PyObject *result = view == NULL ? NULL : PyObject_CallFunctionObjArgs(function, view, NULL);
@@ -88,105 +88,105 @@ int call_with(PyObject *function, const char *data, size_t size)
     return result == NULL ? -1 : 0;
 }
 
-int call(PyObject *function)
+int call_no_args(PyObject *function)
 {
     PyObject *result = PyObject_CallNoArgs(function);
     Py_XDECREF(result);
     return result == NULL ? -1 : 0;
 }
 
-int call_anyway(PyObject *function)
+int call_cleanup(PyObject *function)
 {
-    PyObject *type, *value, *trace;
-    PyErr_Fetch(&type, &value, &trace);
-    int result = call(function);
+    PyObject *type, *value, *traceback;
+    PyErr_Fetch(&type, &value, &traceback);
+    int result = call_no_args(function);
     if (type != NULL) {
-        PyErr_Restore(type, value, trace);
+        PyErr_Restore(type, value, traceback);
         result = -1;
     }
     return result;
 }
 
-/* ---- out ---- */
+/* ---- Sending ---- */
 
-/* To the network, with the lock. 1: it did not take all of it. */
-static int push(Pipe *self)
+/* Send the encrypted data. The caller holds the lock. Return 1 if the socket did not accept all of it. */
+static int send_encrypted(Pipe *self)
 {
     char *data;
     Py_ssize_t size;
-    PyObject *sealed = PyObject_CallNoArgs(self->drain);
-    if (sealed == NULL || PyBytes_AsStringAndSize(sealed, &data, &size) < 0) {
-        Py_XDECREF(sealed);
+    PyObject *encrypted = PyObject_CallNoArgs(self->bio_read);
+    if (encrypted == NULL || PyBytes_AsStringAndSize(encrypted, &data, &size) < 0) {
+        Py_XDECREF(encrypted);
         return -1;
     }
     ssize_t sent = size ? send(self->fd, data, (size_t)size, MSG_DONTWAIT | MSG_NOSIGNAL) : 0;
     int result = sent < size;
-    if (result) {  /* an error will be met again by who sends the rest */
+    if (result) {  /* After an error, the attempt to send the rest fails again and reports it. */
         PyObject *rest = PyBytes_FromStringAndSize(data + (sent > 0 ? sent : 0), size - (sent > 0 ? sent : 0));
-        PyObject *kept = rest == NULL ? NULL : PyObject_CallMethodObjArgs(self->sock, s_keep, rest, NULL);
+        PyObject *queued = rest == NULL ? NULL : PyObject_CallMethodObjArgs(self->sock, s_keep, rest, NULL);
         Py_XDECREF(rest);
-        Py_XDECREF(kept);
-        result = kept == NULL ? -1 : 1;
+        Py_XDECREF(queued);
+        result = queued == NULL ? -1 : 1;
     }
-    Py_DECREF(sealed);
+    Py_DECREF(encrypted);
     return result;
 }
 
-/* Encrypts a frame, with the lock. 1: the network does not take all of it now. */
-static int seal(Pipe *self, const char *head, size_t head_size, const char *data, size_t size)
+/* Encrypt a frame. The caller holds the lock. Return 1 if the socket cannot accept all of it now. */
+static int encrypt_frame(Pipe *self, const char *header, size_t header_size, const char *data, size_t size)
 {
-    char first[RECORD];
-    size_t with = size < RECORD - head_size ? size : RECORD - head_size;
-    int stuck = 0;
-    memcpy(first, head, head_size);
-    memcpy(first + head_size, data, with);
-    if (call_with(self->seal, first, head_size + with) < 0)
+    char first_record[TLS_RECORD];
+    size_t offset = size < TLS_RECORD - header_size ? size : TLS_RECORD - header_size;
+    int blocked = 0;
+    memcpy(first_record, header, header_size);
+    memcpy(first_record + header_size, data, offset);
+    if (call_with_buffer(self->tls_write, first_record, header_size + offset) < 0)
         return -1;
-    while (with < size) {
-        size_t piece = size - with < PIECE ? size - with : PIECE;
-        if (call_with(self->seal, data + with, piece) < 0)
+    while (offset < size) {
+        size_t chunk = size - offset < CHUNK_BYTES ? size - offset : CHUNK_BYTES;
+        if (call_with_buffer(self->tls_write, data + offset, chunk) < 0)
             return -1;
-        with += piece;
-        if (!stuck && with < size && (stuck = push(self)) < 0)
+        offset += chunk;
+        if (!blocked && offset < size && (blocked = send_encrypted(self)) < 0)
             return -1;
     }
-    return stuck;
+    return blocked;
 }
 
-/* What is left over, or is not the common case, goes on in Python. */
-static int go_on(PyObject *link)
+/* Let Python send the remaining data, or handle an uncommon case. */
+static int flush_in_python(PyObject *link)
 {
     PyObject *result = PyObject_CallMethodObjArgs(link, s_push, NULL);
     Py_XDECREF(result);
     return result == NULL ? -1 : 0;
 }
 
-static int send_slowly(PyObject *link, const char *head, size_t head_size, const char *data, size_t size)
+static int send_in_python(PyObject *link, const char *header, size_t header_size, const char *data, size_t size)
 {
-    PyObject *parts = Py_BuildValue("(y#y#)", head, (Py_ssize_t)head_size, data, (Py_ssize_t)size);
+    PyObject *parts = Py_BuildValue("(y#y#)", header, (Py_ssize_t)header_size, data, (Py_ssize_t)size);
     PyObject *result = parts == NULL ? NULL : PyObject_CallMethodObjArgs(link, s_send, parts, NULL);
     Py_XDECREF(parts);
     Py_XDECREF(result);
     return result == NULL ? -1 : 0;
 }
 
-/* A frame that could not be encrypted is an end of the link, and no error of whoever sent it. */
-static int fail(PyObject *link)
+/* Fail the link after a frame could not be encrypted. The sender of the frame gets no error. */
+static int fail_link(PyObject *link)
 {
-    PyObject *type, *value, *trace;
+    PyObject *type, *value, *traceback;
     if (!PyErr_ExceptionMatches(PyExc_OSError))
         return -1;
-    PyErr_Fetch(&type, &value, &trace);
-    PyErr_NormalizeException(&type, &value, &trace);
+    PyErr_Fetch(&type, &value, &traceback);
+    PyErr_NormalizeException(&type, &value, &traceback);
     PyObject *result = PyObject_CallMethodObjArgs(link, s_fail, value, NULL);
     Py_XDECREF(type);
     Py_XDECREF(value);
-    Py_XDECREF(trace);
+    Py_XDECREF(traceback);
     Py_XDECREF(result);
     return result == NULL ? -1 : 0;
 }
 
-static Pipe *pipe_of(PyObject *link)
+static Pipe *get_pipe(PyObject *link)
 {
     PyObject *pipe = PyObject_GetAttr(link, s_pipe);
     if (pipe != NULL && Py_TYPE(pipe) != pipe_type)
@@ -194,72 +194,72 @@ static Pipe *pipe_of(PyObject *link)
     return (Pipe *)pipe;
 }
 
-int pipe_send(PyObject *link, const char *head, size_t head_size, const char *data, size_t size, int now)
+int pipe_send(PyObject *link, const char *header, size_t header_size, const char *data, size_t size, int flush)
 {
-    Pipe *self = pipe_of(link);
+    Pipe *self = get_pipe(link);
     if (self == NULL)
-        return PyErr_Occurred() ? -1 : send_slowly(link, head, head_size, data, size);
-    int result = call(self->acquire);
+        return PyErr_Occurred() ? -1 : send_in_python(link, header, header_size, data, size);
+    int result = call_no_args(self->acquire);
     if (result == 0) {
-        long long stuck = number_of(self->sock, s_stuck);  /* signs of life come from another thread */
-        int slow = stuck > 0;
-        if (stuck < 0 || PyObject_SetAttr(link, s_quiet, Py_False) < 0)
+        long long backlog = get_int_attr(self->sock, s_stuck);  /* Another thread sends keep-alives. */
+        int has_backlog = backlog > 0;
+        if (backlog < 0 || PyObject_SetAttr(link, s_quiet, Py_False) < 0)
             result = -1;
-        else if (!slow && (result = seal(self, head, head_size, data, size)) == 0 && now)
-            result = push(self);
-        if (call_anyway(self->release) < 0)
-            result = fail(link);
-        else if (slow)
-            result = send_slowly(link, head, head_size, data, size);
+        else if (!has_backlog && (result = encrypt_frame(self, header, header_size, data, size)) == 0 && flush)
+            result = send_encrypted(self);
+        if (call_cleanup(self->release) < 0)
+            result = fail_link(link);
+        else if (has_backlog)
+            result = send_in_python(link, header, header_size, data, size);
         else if (result > 0)
-            result = go_on(link);
+            result = flush_in_python(link);
     }
     Py_DECREF(self);
     return result;
 }
 
-int pipe_say(PyObject *link, enum kind kind, uint64_t number)
+int pipe_send_empty(PyObject *link, enum frame_kind kind, uint64_t number)
 {
-    char head[FRAME_HEAD] = {0, 0, 0, 0, (char)kind};
-    put(head + 5, number, 8);
-    return pipe_send(link, head, sizeof head, "", 0, 1);
+    char header[FRAME_HEADER] = {0, 0, 0, 0, (char)kind};
+    put_be(header + 5, number, 8);
+    return pipe_send(link, header, sizeof header, "", 0, 1);
 }
 
-int pipe_push(PyObject *link)
+int pipe_flush(PyObject *link)
 {
-    Pipe *self = pipe_of(link);
+    Pipe *self = get_pipe(link);
     if (self == NULL)
-        return PyErr_Occurred() ? -1 : go_on(link);
-    int result = call(self->acquire);
+        return PyErr_Occurred() ? -1 : flush_in_python(link);
+    int result = call_no_args(self->acquire);
     if (result == 0) {
-        long long stuck = number_of(self->sock, s_stuck);
-        result = stuck < 0 ? -1 : stuck ? 1 : push(self);
-        if (call_anyway(self->release) < 0)
+        long long backlog = get_int_attr(self->sock, s_stuck);
+        result = backlog < 0 ? -1 : backlog ? 1 : send_encrypted(self);
+        if (call_cleanup(self->release) < 0)
             result = -1;
     }
     Py_DECREF(self);
-    return result > 0 ? go_on(link) : result;
+    return result > 0 ? flush_in_python(link) : result;
 }
 
 /* attend(link, received) */
-static PyObject *pipe_attend(PyObject *object, PyObject *arguments)
+static PyObject *pipe_set_handler(PyObject *object, PyObject *arguments)
 {
     Pipe *self = (Pipe *)object;
-    PyObject *link, *received;
-    if (!PyArg_ParseTuple(arguments, "OO", &link, &received))
+    PyObject *link, *on_message;
+    if (!PyArg_ParseTuple(arguments, "OO", &link, &on_message))
         return NULL;
     Py_CLEAR(self->link);
-    Py_CLEAR(self->received);
+    Py_CLEAR(self->on_message);
     self->link = Py_NewRef(link);
-    self->received = Py_NewRef(received);
+    self->on_message = Py_NewRef(on_message);
     Py_RETURN_NONE;
 }
 
 static PyMethodDef methods[] = {
-    {"take", pipe_take, METH_NOARGS, "Bytes that the network had; 0: the other end closed the connection."},
-    {"hear", pipe_hear, METH_VARARGS, "Decrypt what was taken, and do or tell what stands in it."},
-    {"attend", pipe_attend, METH_VARARGS, "To whom `ready` tells what comes."},
-    {"ready", pipe_ready, METH_O, "The network has something, or takes something."},
+    {"take", pipe_receive, METH_NOARGS, "Read from the socket. Return the byte count, or 0 if the peer closed it."},
+    {"hear", pipe_process, METH_VARARGS, "Decrypt the received data, and handle or dispatch each frame."},
+    {"attend", pipe_set_handler, METH_VARARGS, "Set the link and the callback to which `ready` dispatches frames."},
+    {"ready", pipe_ready, METH_O, "Handle an event that reports the socket as readable or writable."},
     {NULL, NULL, 0, NULL},
 };
 static PyType_Slot slots[] = {{Py_tp_new, pipe_new}, {Py_tp_dealloc, pipe_free}, {Py_tp_methods, methods}, {0, NULL}};

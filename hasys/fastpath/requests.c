@@ -1,7 +1,9 @@
-/* Requests of the kernel: what writes to a file that is open and listed is done here, as Contents.write does it.
+/* Handles FUSE requests. A write to an open file that the write-intent log already covers is done here, in the same way
+   as in Contents.write.
 
-Everything is looked up anew, in the objects of Python, so nothing has to be told when it changes. Until the change gets
-its number nothing was done that counts: whatever is not the common case begins anew in Python. */
+   All state is read from the Python objects for each request, so there is no cache to invalidate. A request has no
+   effect that matters until its change gets a sequence number. Up to that point, any uncommon case restarts in
+   Python. */
 
 #include "fastpath.h"
 
@@ -15,30 +17,30 @@ its number nothing was done that counts: whatever is not the common case begins 
 #include <time.h>
 #include <unistd.h>
 
-#define BUFFER ((1 << 20) + 4096)      /* hasys/fuse/protocol.py */
-#define TOGETHER 8                     /* hasys/fuse/connection.py */
-#define EXTENT (4 << 20)               /* hasys/replication/port.py */
-#define KILL_SUIDGID (1 << 2)          /* FUSE_WRITE_KILL_SUIDGID of newer headers */
-#define LONG (32 << 10)                /* bytes of a write that goes out in pieces, before it is made here */
-#define PIECE (60 << 10)               /* of each piece: with its head it fills its TLS records */
-#define TOLD 2                         /* a request is dealt with, and nothing waits to go out */
+#define BUFFER_BYTES ((1 << 20) + 4096)  /* See hasys/fuse/protocol.py. */
+#define MAX_BATCH 8                    /* See hasys/fuse/connection.py. */
+#define EXTENT_BYTES (4 << 20)         /* See hasys/replication/port.py. */
+#define KILL_SUIDGID (1 << 2)          /* FUSE_WRITE_KILL_SUIDGID in newer kernel headers. */
+#define LARGE_WRITE (32 << 10)         /* A larger write is sent in chunks before it is written locally. */
+#define CHUNK_BYTES (60 << 10)         /* With its header, a chunk fills its TLS records. */
+#define HANDLED_AND_SENT 2             /* The request was handled, and no data is waiting to be sent. */
 
 typedef struct {
     PyObject_HEAD
-    PyObject *connection, *nodes, *written, *writer, *stream, *pending, *syncs, *zero;
-    PyObject *lost;                    /* files whose sync failed before somebody asked for it */
-    char *room, *buffer;
-    Habits habits;
+    PyObject *connection, *nodes, *written, *primary, *stream, *pending, *syncs, *zero;
+    PyObject *failed_inodes;           /* The files whose speculative fsync failed before it was claimed. */
+    char *allocation, *buffer;
+    FsyncPredictor predictor;
 } Requests;
 
-static int foresee(Requests *self, uint64_t inode, PyObject *id, int fd);
+static int speculate_fsync(Requests *self, uint64_t inode, PyObject *id, int fd);
 
 /* Requests(connection, nodes, written, writer, stream, pending, syncs) */
 static PyObject *requests_new(PyTypeObject *type, PyObject *arguments, PyObject *keywords)
 {
-    PyObject *connection, *nodes, *written, *writer, *stream, *pending, *syncs;
+    PyObject *connection, *nodes, *written, *primary, *stream, *pending, *syncs;
     (void)keywords;
-    if (!PyArg_ParseTuple(arguments, "OO!O!OOOO", &connection, &PyDict_Type, &nodes, &PyDict_Type, &written, &writer,
+    if (!PyArg_ParseTuple(arguments, "OO!O!OOOO", &connection, &PyDict_Type, &nodes, &PyDict_Type, &written, &primary,
                           &stream, &pending, &syncs))
         return NULL;
     Requests *self = (Requests *)((allocfunc)PyType_GetSlot(type, Py_tp_alloc))(type, 0);
@@ -47,59 +49,60 @@ static PyObject *requests_new(PyTypeObject *type, PyObject *arguments, PyObject 
     self->connection = Py_NewRef(connection);
     self->nodes = Py_NewRef(nodes);
     self->written = Py_NewRef(written);
-    self->writer = Py_NewRef(writer);
+    self->primary = Py_NewRef(primary);
     self->stream = Py_NewRef(stream);
     self->pending = Py_NewRef(pending);
     self->syncs = Py_NewRef(syncs);
     self->zero = PyLong_FromLong(0);
-    self->lost = PySet_New(NULL);
-    if ((self->room = aligned_alloc(PAGE, PAGE + BUFFER)) == NULL) {
+    self->failed_inodes = PySet_New(NULL);
+    if ((self->allocation = aligned_alloc(PAGE_BYTES, PAGE_BYTES + BUFFER_BYTES)) == NULL) {
         Py_DECREF(self);
         return PyErr_NoMemory();
     }
-    self->buffer = self->room + PAGE - sizeof(struct fuse_in_header) - sizeof(struct fuse_write_in);
+    self->buffer = self->allocation + PAGE_BYTES - sizeof(struct fuse_in_header) - sizeof(struct fuse_write_in);
     return (PyObject *)self;
 }
 
 static void requests_free(PyObject *object)
 {
     Requests *self = (Requests *)object;
-    PyObject **owned[] = {&self->connection, &self->nodes, &self->written, &self->writer, &self->stream, &self->pending,
-                          &self->syncs, &self->zero, &self->lost};
-    for (size_t at = 0; at < sizeof owned / sizeof *owned; at++)
-        Py_CLEAR(*owned[at]);
-    habits_forget(&self->habits);
-    free(self->room);
+    PyObject **owned[] = {&self->connection, &self->nodes, &self->written, &self->primary, &self->stream,
+                          &self->pending, &self->syncs, &self->zero, &self->failed_inodes};
+    for (size_t i = 0; i < sizeof owned / sizeof *owned; i++)
+        Py_CLEAR(*owned[i]);
+    predictor_clear(&self->predictor);
+    free(self->allocation);
     PyTypeObject *type = Py_TYPE(object);
     PyObject_Free(object);
     Py_DECREF(type);
 }
 
-/* Is this in the dictionary, with an entry that is on the disk? */
-static int is_durable(PyObject *known, long long key, long long durable)
+/* Return whether `batches` has an entry for `key` whose batch is already on disk. */
+static int is_durable(PyObject *batches, long long key, long long durable)
 {
     PyObject *number = PyLong_FromLongLong(key);
-    PyObject *batch = number == NULL ? NULL : PyDict_GetItemWithError(known, number);
+    PyObject *batch = number == NULL ? NULL : PyDict_GetItemWithError(batches, number);
     Py_XDECREF(number);
     if (batch == NULL)
         return PyErr_Occurred() ? -1 : 0;
     return PyLong_AsLongLong(batch) <= durable;
 }
 
-/* Writer.ahead: does the disk know that these bytes may differ? */
-static int is_listed(Requests *self, PyObject *id, uint64_t offset, uint64_t size)
+/* Return whether the write-intent log on disk already covers this byte range. Mirrors Writer.ahead. */
+static int is_intent_logged(Requests *self, PyObject *id, uint64_t offset, uint64_t size)
 {
-    PyObject *checkpoints = PyObject_GetAttr(self->writer, s_checkpoints);
+    PyObject *checkpoints = PyObject_GetAttr(self->primary, s_checkpoints);
     PyObject *cover = checkpoints == NULL ? NULL : PyObject_GetAttr(checkpoints, s_cover);
     PyObject *newest = cover == NULL ? NULL : PyObject_GetAttr(cover, s_newest);
     PyObject *extents = newest == NULL ? NULL : PyObject_GetAttr(cover, s_extents);
-    long long durable = extents == NULL ? -2 : number_of(self->writer, s_durable);
+    long long durable = extents == NULL ? -2 : get_int_attr(self->primary, s_durable);
     int result = durable < -1 ? -1 : PyObject_RichCompareBool(id, newest, Py_GT);
     if (result == 0) {
-        PyObject *known = PyDict_GetItemWithError(extents, id);
-        result = known == NULL ? (PyErr_Occurred() ? -1 : 0) : is_durable(known, -1, durable);
-        for (uint64_t at = offset / EXTENT; result > 0 && size && at <= (offset + size - 1) / EXTENT; at++)
-            result = is_durable(known, (long long)at, durable);
+        PyObject *batches = PyDict_GetItemWithError(extents, id);
+        result = batches == NULL ? (PyErr_Occurred() ? -1 : 0) : is_durable(batches, -1, durable);
+        for (uint64_t extent = offset / EXTENT_BYTES;
+             result > 0 && size && extent <= (offset + size - 1) / EXTENT_BYTES; extent++)
+            result = is_durable(batches, (long long)extent, durable);
     }
     Py_XDECREF(checkpoints);
     Py_XDECREF(cover);
@@ -108,8 +111,8 @@ static int is_listed(Requests *self, PyObject *id, uint64_t offset, uint64_t siz
     return result;
 }
 
-/* Does each receiver know the object, and get every write? */
-static int is_simple(Requests *self, PyObject *id, PyObject *receivers)
+/* Return whether every receiver knows the object and gets every write, which is not so during a resync. */
+static int can_stream_directly(Requests *self, PyObject *id, PyObject *receivers)
 {
     Py_ssize_t count = PyTuple_Size(receivers);
     if (count <= 0)
@@ -117,21 +120,21 @@ static int is_simple(Requests *self, PyObject *id, PyObject *receivers)
     PyObject *located = PyObject_GetAttr(self->stream, s_located);
     int result = located == NULL ? -1 : PySet_Contains(located, id);
     Py_XDECREF(located);
-    for (Py_ssize_t at = 0; result > 0 && at < count; at++)
-        result = is_attribute(PyTuple_GetItem(receivers, at), s_join, Py_None);
+    for (Py_ssize_t i = 0; result > 0 && i < count; i++)
+        result = is_attr_same(PyTuple_GetItem(receivers, i), s_join, Py_None);
     return result;
 }
 
-/* Who marks what changes hears of it, as Stream.change has it. */
-static int tell_watchers(Requests *self, PyObject *id, uint64_t offset, uint32_t size)
+/* Report the write to the watchers that track dirty ranges, like Stream.change. */
+static int notify_watchers(Requests *self, PyObject *id, uint64_t offset, uint32_t size)
 {
     PyObject *watchers = PyObject_GetAttr(self->stream, s_watchers);
     Py_ssize_t count = watchers == NULL ? -1 : PyTuple_Size(watchers);
     int result = count < 0 ? -1 : 1;
-    for (Py_ssize_t at = 0; result > 0 && at < count; at++) {
+    for (Py_ssize_t i = 0; result > 0 && i < count; i++) {
         PyObject *from = PyLong_FromUnsignedLongLong(offset), *length = PyLong_FromUnsignedLong(size);
         PyObject *done = from == NULL || length == NULL ? NULL
-                       : PyObject_CallMethodObjArgs(PyTuple_GetItem(watchers, at), s_wrote, id, from, length, NULL);
+                       : PyObject_CallMethodObjArgs(PyTuple_GetItem(watchers, i), s_wrote, id, from, length, NULL);
         result = done == NULL ? -1 : 1;
         Py_XDECREF(from);
         Py_XDECREF(length);
@@ -141,25 +144,25 @@ static int tell_watchers(Requests *self, PyObject *id, uint64_t offset, uint32_t
     return result;
 }
 
-static uint64_t nanoseconds(const struct timespec *time)
+static uint64_t to_nanoseconds(const struct timespec *time)
 {
     return (uint64_t)time->tv_sec * 1000000000 + (uint64_t)time->tv_nsec;
 }
 
-/* Bytes of a file, to every receiver. */
-static int send_bytes(PyObject *receivers, PyObject *id, uint64_t number, uint64_t offset, uint64_t time,
-                      const char *data, size_t size, int now)
+/* Send a WRITTEN frame to every receiver. */
+static int send_write(PyObject *receivers, PyObject *id, uint64_t number, uint64_t offset, uint64_t mtime,
+                      const char *data, size_t size, int flush)
 {
-    char head[FRAME_HEAD + WRITTEN_HEAD];
-    put(head, WRITTEN_HEAD + size, 4);
-    head[4] = WRITTEN;
-    put(head + 5, number, 8);
-    memcpy(head + FRAME_HEAD, PyBytes_AsString(id), 16);
-    put(head + FRAME_HEAD + 16, offset, 8);
-    put(head + FRAME_HEAD + 24, time, 8);
-    for (Py_ssize_t at = 0; at < PyTuple_Size(receivers); at++) {
-        PyObject *link = PyObject_GetAttr(PyTuple_GetItem(receivers, at), s_link);
-        int sent = link == NULL ? -1 : pipe_send(link, head, sizeof head, data, size, now);
+    char header[FRAME_HEADER + WRITE_HEADER];
+    put_be(header, WRITE_HEADER + size, 4);
+    header[4] = WRITTEN;
+    put_be(header + 5, number, 8);
+    memcpy(header + FRAME_HEADER, PyBytes_AsString(id), 16);
+    put_be(header + FRAME_HEADER + 16, offset, 8);
+    put_be(header + FRAME_HEADER + 24, mtime, 8);
+    for (Py_ssize_t i = 0; i < PyTuple_Size(receivers); i++) {
+        PyObject *link = PyObject_GetAttr(PyTuple_GetItem(receivers, i), s_link);
+        int sent = link == NULL ? -1 : pipe_send(link, header, sizeof header, data, size, flush);
         Py_XDECREF(link);
         if (sent < 0)
             return -1;
@@ -167,8 +170,9 @@ static int send_bytes(PyObject *receivers, PyObject *id, uint64_t number, uint64
     return 0;
 }
 
-/* A file that is open, has a name, and is not excluded: 1, and references to it and its id. 0: Python has to do it. */
-static int find(Requests *self, uint64_t inode, PyObject **node, PyObject **id, long long *fd)
+/* Return 1, with references to the node and its ID, if the file is open, has a name and is not excluded. Return 0 if
+   Python must handle the request. */
+static int find_file(Requests *self, uint64_t inode, PyObject **node, PyObject **id, long long *fd)
 {
     PyObject *key = PyLong_FromUnsignedLongLong(inode);
     *node = key == NULL ? NULL : Py_XNewRef(PyDict_GetItemWithError(self->nodes, key));
@@ -176,182 +180,187 @@ static int find(Requests *self, uint64_t inode, PyObject **node, PyObject **id, 
     if (*node == NULL)
         return PyErr_Occurred() ? -1 : 0;
     *id = PyObject_GetAttr(*node, s_id);
-    *fd = number_of(*node, s_file);
-    long long kind = number_of(*node, s_kind);
-    int nameless = is_attribute(*node, s_name, Py_None), plain = is_attribute(*node, s_inner, Py_None);
-    if (*id == NULL || *fd < -1 || kind < -1 || nameless < 0 || plain < 0)
+    *fd = get_int_attr(*node, s_file);
+    long long kind = get_int_attr(*node, s_kind);
+    int unlinked = is_attr_same(*node, s_name, Py_None), not_excluded = is_attr_same(*node, s_inner, Py_None);
+    if (*id == NULL || *fd < -1 || kind < -1 || unlinked < 0 || not_excluded < 0)
         return -1;
-    return *fd >= 0 && kind == REGULAR && !nameless && plain && PyBytes_Check(*id) && PyBytes_Size(*id) == 16;
+    return *fd >= 0 && kind == REGULAR_FILE && !unlinked && not_excluded
+           && PyBytes_Check(*id) && PyBytes_Size(*id) == 16;
 }
 
-/* The last blocks of a disk are root's: whoever asked writes. */
-static int write_as(const struct fuse_in_header *head, int fd, const char *data, size_t size, uint64_t offset)
+/* Write with the caller's credentials, because the last blocks of a file system are reserved for root. */
+static int write_as_caller(const struct fuse_in_header *header, int fd, const char *data, size_t size, uint64_t offset)
 {
-    if (head->uid) {
-        setfsgid(head->gid);
-        setfsuid(head->uid);
+    if (header->uid) {
+        setfsgid(header->gid);
+        setfsuid(header->uid);
     }
-    size_t done = write_at(fd, data, size, (off_t)offset);
-    if (head->uid) {
+    size_t done = pwrite_all(fd, data, size, (off_t)offset);
+    if (header->uid) {
         setfsgid(0);
         setfsuid(0);
     }
     return done == size;
 }
 
-static int loses_rights(const struct fuse_write_in *in, const struct stat *now)
+static int must_clear_suid(const struct fuse_write_in *in, const struct stat *info)
 {
-    return in->write_flags & KILL_SUIDGID && now->st_mode & (S_ISUID | S_ISGID);
+    return in->write_flags & KILL_SUIDGID && info->st_mode & (S_ISUID | S_ISGID);
 }
 
-/* A long write goes out before it is made here: all nodes work at the same time. Only the last piece is a change of its
-   own, so nobody confirms the others. Its time will follow: the clock's is near enough until a sync. */
-static int send_ahead(const struct fuse_write_in *in, PyObject *id, PyObject *receivers, uint64_t number)
+/* Send a large write before it is written locally, so that all nodes write in parallel. Only the last chunk counts as a
+   new change, so the receivers do not acknowledge the others. The real modification time follows later; until an fsync,
+   the current time is close enough. */
+static int send_early(const struct fuse_write_in *in, PyObject *id, PyObject *receivers, uint64_t number)
 {
     const char *data = (const char *)(in + 1);
     struct timespec now;
     clock_gettime(CLOCK_REALTIME_COARSE, &now);
     for (uint32_t done = 0, size; done < in->size; done += size) {
-        size = in->size - done < PIECE ? in->size - done : PIECE;
-        if (send_bytes(receivers, id, done + size < in->size ? number - 1 : number, in->offset + done, nanoseconds(&now),
-                       data + done, size, 1) < 0)
+        size = in->size - done < CHUNK_BYTES ? in->size - done : CHUNK_BYTES;
+        if (send_write(receivers, id, done + size < in->size ? number - 1 : number, in->offset + done,
+                       to_nanoseconds(&now), data + done, size, 1) < 0)
             return -1;
     }
     return 1;
 }
 
-/* The others have more of a write than this disk took: they hear how it is here. Python tries again, and answers. */
-static int take_back(Requests *self, PyObject *id, const struct fuse_write_in *in)
+/* Send the actual local content after the replicas received more of a write than the local disk accepted. Python then
+   retries the write and replies. */
+static int revert_early_send(Requests *self, PyObject *id, const struct fuse_write_in *in)
 {
-    PyObject *nothing = (PyObject *)&PyBool_Type;  /* who calls it does no harm */
-    PyObject *result = PyObject_CallMethod(self->writer, "unsure", "OKIO", id, (unsigned long long)in->offset, in->size,
-                                           nothing);
+    PyObject *no_op = (PyObject *)&PyBool_Type;  /* A callable without side effects. */
+    PyObject *result = PyObject_CallMethod(self->primary, "unsure", "OKIO", id, (unsigned long long)in->offset,
+                                           in->size, no_op);
     Py_XDECREF(result);
     return result == NULL ? -1 : 0;
 }
 
-/* The next change has this number. */
-static long long count(Requests *self)
+/* Allocate the sequence number of the next change. */
+static long long next_number(Requests *self)
 {
-    long long number = number_of(self->stream, s_number) + 1;
-    if (number <= 0 || set_number(self->stream, s_number, (uint64_t)number) < 0)
+    long long number = get_int_attr(self->stream, s_number) + 1;
+    if (number <= 0 || set_int_attr(self->stream, s_number, (uint64_t)number) < 0)
         return -1;
-    habits_look(&self->habits, (uint64_t)number - 1);
-    self->habits.seen = (uint64_t)number;
+    predictor_observe(&self->predictor, (uint64_t)number - 1);
+    self->predictor.last_change = (uint64_t)number;
     return number;
 }
 
-/* A write to a file that is open and listed, when each receiver gets it as it is. */
-static int write_simple(Requests *self, const struct fuse_in_header *head, const struct fuse_write_in *in, PyObject *id,
-                        int fd, PyObject *receivers)
+/* Write to an open file that the write-intent log covers, and send the write unchanged to every receiver. */
+static int write_and_replicate(Requests *self, const struct fuse_in_header *header, const struct fuse_write_in *in,
+                               PyObject *id, int fd, PyObject *receivers)
 {
     const char *data = (const char *)(in + 1);
-    struct stat now;
+    struct stat info;
     long long number = 0;
-    if (in->size > LONG && PyTuple_Size(receivers) > 0) {
-        if (fstat(fd, &now) < 0 || loses_rights(in, &now))
+    if (in->size > LARGE_WRITE && PyTuple_Size(receivers) > 0) {
+        if (fstat(fd, &info) < 0 || must_clear_suid(in, &info))
             return 0;
-        if ((number = count(self)) < 0 || send_ahead(in, id, receivers, (uint64_t)number) < 0)
+        if ((number = next_number(self)) < 0 || send_early(in, id, receivers, (uint64_t)number) < 0)
             return -1;
     }
-    if (!write_as(head, fd, data, in->size, in->offset) || fstat(fd, &now) < 0 || loses_rights(in, &now))
-        return number ? take_back(self, id, in) : 0;
-    int ahead = number != 0;
-    if (!ahead && (number = count(self)) < 0)
+    if (!write_as_caller(header, fd, data, in->size, in->offset) || fstat(fd, &info) < 0 || must_clear_suid(in, &info))
+        return number ? revert_early_send(self, id, in) : 0;
+    int sent_early = number != 0;
+    if (!sent_early && (number = next_number(self)) < 0)
         return -1;
-    if (send_bytes(receivers, id, (uint64_t)number, in->offset, nanoseconds(&now.st_mtim), data, ahead ? 0 : in->size, 0) < 0)
+    if (send_write(receivers, id, (uint64_t)number, in->offset, to_nanoseconds(&info.st_mtim), data,
+                   sent_early ? 0 : in->size, 0) < 0)
         return -1;
-    if (tell_watchers(self, id, in->offset, in->size) < 0)
+    if (notify_watchers(self, id, in->offset, in->size) < 0)
         return -1;
-    PyObject *answer = answer_to(self->connection, head->unique, in->size, 0);
-    int result = answer == NULL ? -1 : pending_add(self->pending, (uint64_t)number, answer);
-    Py_XDECREF(answer);
+    PyObject *reply = reply_new(self->connection, header->unique, in->size, 0);
+    int result = reply == NULL ? -1 : pending_add(self->pending, (uint64_t)number, reply);
+    Py_XDECREF(reply);
     if (result > 0 && PyTuple_Size(receivers) > 0)
-        result = foresee(self, head->nodeid, id, fd);
-    return result > 0 && ahead ? TOLD : result;
+        result = speculate_fsync(self, header->nodeid, id, fd);
+    return result > 0 && sent_early ? HANDLED_AND_SENT : result;
 }
 
-/* Contents.write */
-static int write_file(Requests *self, const struct fuse_in_header *head, const char *body, size_t room)
+/* Handle FUSE_WRITE like Contents.write. */
+static int write_file(Requests *self, const struct fuse_in_header *header, const char *body, size_t body_size)
 {
     const struct fuse_write_in *in = (const struct fuse_write_in *)body;
-    if (room < sizeof *in || in->size > room - sizeof *in || in->offset > (uint64_t)INT64_MAX - in->size
+    if (body_size < sizeof *in || in->size > body_size - sizeof *in || in->offset > (uint64_t)INT64_MAX - in->size
         || in->flags & O_DSYNC)
         return 0;
     PyObject *node = NULL, *id = NULL, *receivers = PyObject_GetAttr(self->stream, s_receivers);
     long long fd;
-    int result = receivers == NULL ? -1 : find(self, head->nodeid, &node, &id, &fd);
+    int result = receivers == NULL ? -1 : find_file(self, header->nodeid, &node, &id, &fd);
     if (result > 0)
-        result = is_listed(self, id, in->offset, in->size);
+        result = is_intent_logged(self, id, in->offset, in->size);
     if (result > 0)
-        result = is_simple(self, id, receivers);
+        result = can_stream_directly(self, id, receivers);
     if (result > 0 && PyDict_SetItem(self->written, node, self->zero) < 0)
         result = -1;
     if (result > 0)
-        result = write_simple(self, head, in, id, (int)fd, receivers);
+        result = write_and_replicate(self, header, in, id, (int)fd, receivers);
     Py_XDECREF(node);
     Py_XDECREF(id);
     Py_XDECREF(receivers);
     return result;
 }
 
-/* To each copy that is needed, then to this disk. 0: there are too many open files for now. */
-static int flush_everywhere(Requests *self, PyObject *answer, PyObject *id, int file, int data_only)
+/* Request an fsync from each required replica, then start the local one. Return 0 if too many files are open at the
+   moment. */
+static int fsync_replicas(Requests *self, PyObject *reply, PyObject *id, int file, int data_only)
 {
-    char frame[FRAME_HEAD + 21] = {0, 0, 0, 21, FLUSH};
+    char frame[FRAME_HEADER + 21] = {0, 0, 0, 21, FLUSH};
     int fd = dup(file), result = 1;
     if (fd < 0)
         return 0;
-    long long last = number_of(self->stream, s_number);
+    long long last = get_int_attr(self->stream, s_number);
     PyObject *number = last < 0 ? NULL : PyLong_FromLongLong(last + 1);
-    PyObject *entered = number == NULL || PyObject_SetAttr(self->stream, s_number, number) < 0 ? NULL
-                      : PyObject_CallMethodObjArgs(self->pending, s_flush, number, answer, Py_False, NULL);
-    PyObject *needed = entered == NULL ? NULL : PyObject_GetAttr(self->pending, s_needed);
-    PyObject *then = needed == NULL ? NULL : PyObject_GetAttr(self->writer, s_flushed);
-    put(frame + 5, (uint64_t)last + 1, 8);
-    put(frame + FRAME_HEAD, 16, 4);
-    memcpy(frame + FRAME_HEAD + 4, PyBytes_AsString(id), 16);
-    frame[FRAME_HEAD + 20] = (char)data_only;
-    for (Py_ssize_t at = 0; then != NULL && result > 0 && at < PyTuple_Size(needed); at++) {
-        PyObject *link = PyObject_GetAttr(PyTuple_GetItem(needed, at), s_link);
+    PyObject *registered = number == NULL || PyObject_SetAttr(self->stream, s_number, number) < 0 ? NULL
+                         : PyObject_CallMethodObjArgs(self->pending, s_flush, number, reply, Py_False, NULL);
+    PyObject *needed = registered == NULL ? NULL : PyObject_GetAttr(self->pending, s_needed);
+    PyObject *on_done = needed == NULL ? NULL : PyObject_GetAttr(self->primary, s_flushed);
+    put_be(frame + 5, (uint64_t)last + 1, 8);
+    put_be(frame + FRAME_HEADER, 16, 4);
+    memcpy(frame + FRAME_HEADER + 4, PyBytes_AsString(id), 16);
+    frame[FRAME_HEADER + 20] = (char)data_only;
+    for (Py_ssize_t i = 0; on_done != NULL && result > 0 && i < PyTuple_Size(needed); i++) {
+        PyObject *link = PyObject_GetAttr(PyTuple_GetItem(needed, i), s_link);
         if (link == NULL || pipe_send(link, frame, sizeof frame, "", 0, 1) < 0)
             result = -1;
         Py_XDECREF(link);
     }
-    if (then == NULL || result < 0) {
+    if (on_done == NULL || result < 0) {
         close(fd);
         result = -1;
-    } else if (syncs_begin(self->syncs, fd, data_only, then, number, NULL) < 0)
+    } else if (syncs_submit(self->syncs, fd, data_only, on_done, number, NULL) < 0)
         result = -1;
-    self->habits.seen = (uint64_t)last + 1;
+    self->predictor.last_change = (uint64_t)last + 1;
     Py_XDECREF(number);
-    Py_XDECREF(entered);
+    Py_XDECREF(registered);
     Py_XDECREF(needed);
-    Py_XDECREF(then);
+    Py_XDECREF(on_done);
     return result;
 }
 
-/* The sync of a file that was just written begins, if it always did until now. */
-static int foresee(Requests *self, uint64_t inode, PyObject *id, int fd)
+/* Start the fsync of a file that was just written, if its recent writes were each followed by one. */
+static int speculate_fsync(Requests *self, uint64_t inode, PyObject *id, int fd)
 {
     int data_only;
-    if (!habits_written(&self->habits, inode, &data_only) || self->syncs == Py_None)
+    if (!predictor_on_write(&self->predictor, inode, &data_only) || self->syncs == Py_None)
         return 1;
-    PyObject *answer = answer_ahead(self->connection, self->lost, inode);
-    int result = answer == NULL ? -1 : flush_everywhere(self, answer, id, fd, data_only);
+    PyObject *reply = reply_new_speculative(self->connection, self->failed_inodes, inode);
+    int result = reply == NULL ? -1 : fsync_replicas(self, reply, id, fd, data_only);
     if (result > 0)
-        habits_begun(&self->habits, inode, answer);
-    Py_XDECREF(answer);
+        predictor_on_speculation(&self->predictor, inode, reply);
+    Py_XDECREF(reply);
     return result < 0 ? -1 : 1;
 }
 
-/* Did a sync of this file fail before somebody asked? It is said once. */
-static int is_lost(Requests *self, uint64_t inode)
+/* Return whether a speculative fsync of this file failed, and raise EIO if so. Each failure is reported once. */
+static int consume_fsync_error(Requests *self, uint64_t inode)
 {
-    if (PySet_Size(self->lost) == 0)
+    if (PySet_Size(self->failed_inodes) == 0)
         return 0;
     PyObject *number = PyLong_FromUnsignedLongLong(inode);
-    int result = number == NULL ? -1 : PySet_Discard(self->lost, number);
+    int result = number == NULL ? -1 : PySet_Discard(self->failed_inodes, number);
     Py_XDECREF(number);
     if (result > 0) {
         errno = EIO;
@@ -360,35 +369,35 @@ static int is_lost(Requests *self, uint64_t inode)
     return result;
 }
 
-/* Writer.flush */
-static int flush_file(Requests *self, const struct fuse_in_header *head, const char *body, size_t room)
+/* Handle FUSE_FSYNC like Writer.flush. */
+static int fsync_file(Requests *self, const struct fuse_in_header *header, const char *body, size_t body_size)
 {
     const struct fuse_fsync_in *in = (const struct fuse_fsync_in *)body;
-    if (room < sizeof *in || self->syncs == Py_None)
+    if (body_size < sizeof *in || self->syncs == Py_None)
         return 0;
-    if (is_lost(self, head->nodeid)) {
-        PyObject *failed = habits_synced(&self->habits, head->nodeid, 0);
-        Py_XDECREF(failed);
+    if (consume_fsync_error(self, header->nodeid)) {
+        PyObject *discarded = predictor_on_fsync(&self->predictor, header->nodeid, 0);
+        Py_XDECREF(discarded);
         return -1;
     }
     PyObject *node = NULL, *id = NULL, *located = PyObject_GetAttr(self->stream, s_located);
-    long long fd, last = located == NULL ? -2 : number_of(self->stream, s_number);
+    long long fd, last = located == NULL ? -2 : get_int_attr(self->stream, s_number);
     int data_only = in->fsync_flags & 1;
-    int result = last < 0 ? -1 : find(self, head->nodeid, &node, &id, &fd);
+    int result = last < 0 ? -1 : find_file(self, header->nodeid, &node, &id, &fd);
     if (result > 0)
         result = PySet_Contains(located, id);
-    if (result > 0 && !data_only && is_stamped(self->written, node))
+    if (result > 0 && !data_only && has_pending_mtime(self->written, node))
         result = PyErr_Occurred() ? -1 : 0;
     if (result > 0) {
-        habits_look(&self->habits, (uint64_t)last);
-        PyObject *begun = habits_synced(&self->habits, head->nodeid, data_only);
-        if (begun != NULL)
-            result = answer_asked(begun, head->unique) < 0 ? -1 : 1;
+        predictor_observe(&self->predictor, (uint64_t)last);
+        PyObject *reply = predictor_on_fsync(&self->predictor, header->nodeid, data_only);
+        if (reply != NULL)
+            result = reply_claim(reply, header->unique) < 0 ? -1 : 1;
         else {
-            begun = answer_to(self->connection, head->unique, 0, 1);
-            result = begun == NULL ? -1 : flush_everywhere(self, begun, id, (int)fd, data_only);
+            reply = reply_new(self->connection, header->unique, 0, 1);
+            result = reply == NULL ? -1 : fsync_replicas(self, reply, id, (int)fd, data_only);
         }
-        Py_XDECREF(begun);
+        Py_XDECREF(reply);
     }
     Py_XDECREF(node);
     Py_XDECREF(id);
@@ -396,21 +405,21 @@ static int flush_file(Requests *self, const struct fuse_in_header *head, const c
     return result;
 }
 
-/* connection.handle(request): it may keep the bytes. False: the connection has ended. */
-static int hand_over(Requests *self, const char *data, size_t size)
+/* Pass a copy of the request to connection.handle(), which may keep it. Return 0 if the connection has ended. */
+static int handle_in_python(Requests *self, const char *data, size_t size)
 {
     PyObject *bytes = PyBytes_FromStringAndSize(data, (Py_ssize_t)size);
     PyObject *view = bytes == NULL ? NULL : PyMemoryView_FromObject(bytes);
     PyObject *result = view == NULL ? NULL : PyObject_CallMethodObjArgs(self->connection, s_handle, view, NULL);
-    int goes_on = result == NULL ? -1 : result == Py_True;
+    int is_open = result == NULL ? -1 : result == Py_True;
     Py_XDECREF(bytes);
     Py_XDECREF(view);
     Py_XDECREF(result);
-    return goes_on;
+    return is_open;
 }
 
-/* An OSError is the answer. */
-static int refuse(Requests *self, uint64_t unique)
+/* Reply with EIO if the current exception is an OSError. */
+static int reply_error(Requests *self, uint64_t unique)
 {
     if (!PyErr_ExceptionMatches(PyExc_OSError))
         return -1;
@@ -420,56 +429,56 @@ static int refuse(Requests *self, uint64_t unique)
     return result == NULL ? -1 : 1;
 }
 
-/* What was encrypted for them goes out together. */
-static int push_all(Requests *self)
+/* Send the buffered encrypted data to all receivers. */
+static int flush_links(Requests *self)
 {
     PyObject *receivers = PyObject_GetAttr(self->stream, s_receivers);
     int result = receivers == NULL ? -1 : 0;
-    for (Py_ssize_t at = 0; result == 0 && at < PyTuple_Size(receivers); at++) {
-        PyObject *link = PyObject_GetAttr(PyTuple_GetItem(receivers, at), s_link);
-        result = link == NULL ? -1 : pipe_push(link);
+    for (Py_ssize_t i = 0; result == 0 && i < PyTuple_Size(receivers); i++) {
+        PyObject *link = PyObject_GetAttr(PyTuple_GetItem(receivers, i), s_link);
+        result = link == NULL ? -1 : pipe_flush(link);
         Py_XDECREF(link);
     }
     Py_XDECREF(receivers);
     return result;
 }
 
-/* Connection.ready */
+/* Read and handle a batch of requests, like Connection.ready. */
 static PyObject *requests_ready(PyObject *object, PyObject *events)
 {
     Requests *self = (Requests *)object;
-    int goes_on = 1, sent = 0;
-    for (int count = 0; goes_on > 0 && count < TOGETHER; count++) {
-        long long fd = number_of(self->connection, s_fd);
+    int status = 1, sent = 0;
+    for (int count = 0; status > 0 && count < MAX_BATCH; count++) {
+        long long fd = get_int_attr(self->connection, s_fd);
         if (fd < 0)
             return fd == -1 ? Py_NewRef(Py_None) : NULL;
-        ssize_t size = read((int)fd, self->buffer, BUFFER);
+        ssize_t size = read((int)fd, self->buffer, BUFFER_BYTES);
         if (size < 0 && errno == EAGAIN)
             break;
-        if (size < (ssize_t)sizeof(struct fuse_in_header)) {  /* it meets the same error, and knows what to do */
+        if (size < (ssize_t)sizeof(struct fuse_in_header)) {  /* Python gets the same error and handles it. */
             PyObject *result = PyObject_CallMethodObjArgs(self->connection, s_ready, events, NULL);
             Py_XDECREF(result);
-            goes_on = result == NULL ? -1 : 0;
+            status = result == NULL ? -1 : 0;
             break;
         }
-        const struct fuse_in_header *head = (const struct fuse_in_header *)self->buffer;
-        const char *body = self->buffer + sizeof *head;
-        size_t room = (size_t)size - sizeof *head;
-        goes_on = head->opcode == FUSE_WRITE ? write_file(self, head, body, room)
-                : head->opcode == FUSE_FSYNC ? flush_file(self, head, body, room) : 0;
-        if (goes_on == 1 && head->opcode == FUSE_WRITE && sent++ == 0)
-            if (push_all(self) < 0)  /* the others begin, whether more comes or not */
+        const struct fuse_in_header *header = (const struct fuse_in_header *)self->buffer;
+        const char *body = self->buffer + sizeof *header;
+        size_t body_size = (size_t)size - sizeof *header;
+        status = header->opcode == FUSE_WRITE ? write_file(self, header, body, body_size)
+               : header->opcode == FUSE_FSYNC ? fsync_file(self, header, body, body_size) : 0;
+        if (status == 1 && header->opcode == FUSE_WRITE && sent++ == 0)
+            if (flush_links(self) < 0)  /* Let the replicas start, whether or not more writes follow. */
                 return NULL;
-        if (goes_on < 0)
-            goes_on = refuse(self, head->unique);
-        else if (goes_on == 0)
-            goes_on = hand_over(self, self->buffer, (size_t)size);
+        if (status < 0)
+            status = reply_error(self, header->unique);
+        else if (status == 0)
+            status = handle_in_python(self, self->buffer, (size_t)size);
     }
-    return goes_on < 0 || (sent > 1 && push_all(self) < 0) ? NULL : Py_NewRef(Py_None);
+    return status < 0 || (sent > 1 && flush_links(self) < 0) ? NULL : Py_NewRef(Py_None);
 }
 
 static PyMethodDef methods[] = {
-    {"ready", requests_ready, METH_O, "There are requests."},
+    {"ready", requests_ready, METH_O, "Handle the FUSE requests that are ready to be read."},
     {NULL, NULL, 0, NULL},
 };
 static PyType_Slot slots[] = {{Py_tp_new, requests_new}, {Py_tp_dealloc, requests_free}, {Py_tp_methods, methods},

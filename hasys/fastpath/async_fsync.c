@@ -1,7 +1,7 @@
-/* fsync in threads that need no interpreter, as hasys/fuse/syncs.py does it by io_submit.
+/* Runs fsync in threads that never take the GIL. hasys/fuse/syncs.py does the same with io_submit.
 
-The kernel's own workers wait until the processor that asked for them is free, behind whoever has a better priority;
-these threads have the priority of the process, and run wherever there is room. */
+   The kernel's own workers wait until the submitting CPU is free, behind every task of higher priority. These threads
+   have the priority of the process and run on any free CPU. */
 
 #include "fastpath.h"
 
@@ -13,44 +13,44 @@ these threads have the priority of the process, and run wherever there is room. 
 #include <sys/eventfd.h>
 #include <unistd.h>
 
-#define MOST 16                        /* threads; what comes then waits */
+#define MAX_THREADS 16                 /* Further jobs wait in the queue. */
 
 typedef struct job {
     struct job *next;
     int fd, data_only, error;
-    PyObject *then, *number, *link;
+    PyObject *on_done, *number, *link;
 } Job;
 
 typedef struct {
     Job *first, **last;
-} Line;
+} Queue;
 
 typedef struct {
     PyObject_HEAD
-    int event, threads, idle, queued, ended;
+    int event_fd, threads, idle, queued, closing;
     pthread_mutex_t lock;
-    pthread_cond_t more;
-    Line todo, done;
-    pthread_t ids[MOST];
+    pthread_cond_t work_available;
+    Queue todo, done;
+    pthread_t thread_ids[MAX_THREADS];
 } Syncs;
 
-static void append(Line *line, Job *job)
+static void enqueue(Queue *queue, Job *job)
 {
     job->next = NULL;
-    if (line->first == NULL)
-        line->last = &line->first;
-    *line->last = job;
-    line->last = &job->next;
+    if (queue->first == NULL)
+        queue->last = &queue->first;
+    *queue->last = job;
+    queue->last = &job->next;
 }
 
-static void *work(void *object)
+static void *run_worker(void *object)
 {
     Syncs *self = object;
     pthread_mutex_lock(&self->lock);
     for (;;) {
-        while (self->todo.first == NULL && !self->ended) {
+        while (self->todo.first == NULL && !self->closing) {
             self->idle++;
-            pthread_cond_wait(&self->more, &self->lock);
+            pthread_cond_wait(&self->work_available, &self->lock);
             self->idle--;
         }
         Job *job = self->todo.first;
@@ -62,24 +62,24 @@ static void *work(void *object)
         job->error = (job->data_only ? fdatasync(job->fd) : fsync(job->fd)) < 0 ? errno : 0;
         close(job->fd);
         pthread_mutex_lock(&self->lock);
-        int first = self->done.first == NULL;
-        append(&self->done, job);
-        if (first)
-            eventfd_write(self->event, 1);
+        int was_empty = self->done.first == NULL;
+        enqueue(&self->done, job);
+        if (was_empty)
+            eventfd_write(self->event_fd, 1);
     }
     pthread_mutex_unlock(&self->lock);
     return NULL;
 }
 
-/* With the lock. 0: there is no thread at all. */
+/* Start another thread, up to the limit. The caller holds the lock. Return 0 if there is no thread at all. */
 static int add_thread(Syncs *self)
 {
-    sigset_t all, before;
-    sigfillset(&all);  /* signals are for the thread of the interpreter */
-    pthread_sigmask(SIG_SETMASK, &all, &before);
-    if (self->threads < MOST && pthread_create(&self->ids[self->threads], NULL, work, self) == 0)
+    sigset_t all, previous;
+    sigfillset(&all);  /* Only the interpreter's thread handles signals. */
+    pthread_sigmask(SIG_SETMASK, &all, &previous);
+    if (self->threads < MAX_THREADS && pthread_create(&self->thread_ids[self->threads], NULL, run_worker, self) == 0)
         self->threads++;
-    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    pthread_sigmask(SIG_SETMASK, &previous, NULL);
     return self->threads;
 }
 
@@ -90,9 +90,9 @@ static PyObject *syncs_new(PyTypeObject *type, PyObject *arguments, PyObject *ke
     if (self == NULL)
         return NULL;
     pthread_mutex_init(&self->lock, NULL);
-    pthread_cond_init(&self->more, NULL);
-    self->event = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
-    if (self->event < 0 || add_thread(self) == 0) {
+    pthread_cond_init(&self->work_available, NULL);
+    self->event_fd = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
+    if (self->event_fd < 0 || add_thread(self) == 0) {
         PyErr_SetFromErrno(PyExc_OSError);
         Py_DECREF(self);
         return NULL;
@@ -100,9 +100,9 @@ static PyObject *syncs_new(PyTypeObject *type, PyObject *arguments, PyObject *ke
     return (PyObject *)self;
 }
 
-static void forget(Job *job)
+static void free_job(Job *job)
 {
-    Py_XDECREF(job->then);
+    Py_XDECREF(job->on_done);
     Py_XDECREF(job->number);
     Py_XDECREF(job->link);
     free(job);
@@ -114,18 +114,18 @@ static PyObject *syncs_close(PyObject *object, PyObject *unused)
     (void)unused;
     Py_BEGIN_ALLOW_THREADS
     pthread_mutex_lock(&self->lock);
-    self->ended = 1;
-    pthread_cond_broadcast(&self->more);
+    self->closing = 1;
+    pthread_cond_broadcast(&self->work_available);
     pthread_mutex_unlock(&self->lock);
     while (self->threads)
-        pthread_join(self->ids[--self->threads], NULL);
+        pthread_join(self->thread_ids[--self->threads], NULL);
     Py_END_ALLOW_THREADS
-    if (self->event >= 0)
-        close(self->event);
-    self->event = -1;
+    if (self->event_fd >= 0)
+        close(self->event_fd);
+    self->event_fd = -1;
     for (Job *job = self->done.first, *next; job != NULL; job = next) {
         next = job->next;
-        forget(job);
+        free_job(job);
     }
     self->done.first = NULL;
     Py_RETURN_NONE;
@@ -139,7 +139,7 @@ static void syncs_free(PyObject *object)
     Py_DECREF(type);
 }
 
-int syncs_begin(PyObject *object, int fd, int data_only, PyObject *then, PyObject *number, PyObject *link)
+int syncs_submit(PyObject *object, int fd, int data_only, PyObject *on_done, PyObject *number, PyObject *link)
 {
     Syncs *self = (Syncs *)object;
     Job *job = calloc(1, sizeof *job);
@@ -149,28 +149,28 @@ int syncs_begin(PyObject *object, int fd, int data_only, PyObject *then, PyObjec
         return -1;
     }
     *job = (Job){.fd = fd, .data_only = data_only};
-    job->then = Py_NewRef(then);
+    job->on_done = Py_NewRef(on_done);
     job->number = Py_XNewRef(number);
     job->link = Py_XNewRef(link);
     pthread_mutex_lock(&self->lock);
-    append(&self->todo, job);
+    enqueue(&self->todo, job);
     if (++self->queued > self->idle)
         add_thread(self);
-    pthread_cond_signal(&self->more);
+    pthread_cond_signal(&self->work_available);
     pthread_mutex_unlock(&self->lock);
     return 0;
 }
 
-/* begin(fd, data_only, then) */
-static PyObject *syncs_py_begin(PyObject *object, PyObject *arguments)
+/* begin(fd, data_only, on_done) */
+static PyObject *syncs_begin(PyObject *object, PyObject *arguments)
 {
     int fd, data_only;
-    PyObject *then;
-    if (!PyArg_ParseTuple(arguments, "ipO", &fd, &data_only, &then))
+    PyObject *on_done;
+    if (!PyArg_ParseTuple(arguments, "ipO", &fd, &data_only, &on_done))
         return NULL;
     if ((fd = dup(fd)) < 0)
         return PyErr_SetFromErrno(PyExc_OSError);
-    if (syncs_begin(object, fd, data_only, then, NULL, NULL) < 0)
+    if (syncs_submit(object, fd, data_only, on_done, NULL, NULL) < 0)
         return NULL;
     Py_RETURN_NONE;
 }
@@ -187,18 +187,18 @@ static PyObject *syncs_done(PyObject *object, PyObject *unused)
     for (; job != NULL; job = next) {
         next = job->next;
         if (!failed && job->link != NULL && !job->error) {
-            failed = pipe_say(job->link, FLUSHED, PyLong_AsUnsignedLongLong(job->number)) < 0;
-            forget(job);
+            failed = pipe_send_empty(job->link, FLUSHED, PyLong_AsUnsignedLongLong(job->number)) < 0;
+            free_job(job);
             continue;
         }
-        PyObject *why = failed ? NULL : PyUnicode_DecodeLocale(job->error ? strerror(job->error) : "", NULL);
-        PyObject *result = why == NULL ? NULL
-                         : job->number == NULL ? PyObject_CallFunctionObjArgs(job->then, why, NULL)
-                         : PyObject_CallFunctionObjArgs(job->then, job->number, why, NULL);
+        PyObject *error_text = failed ? NULL : PyUnicode_DecodeLocale(job->error ? strerror(job->error) : "", NULL);
+        PyObject *result = error_text == NULL ? NULL
+                         : job->number == NULL ? PyObject_CallFunctionObjArgs(job->on_done, error_text, NULL)
+                         : PyObject_CallFunctionObjArgs(job->on_done, job->number, error_text, NULL);
         failed |= result == NULL;
-        Py_XDECREF(why);
+        Py_XDECREF(error_text);
         Py_XDECREF(result);
-        forget(job);
+        free_job(job);
     }
     return failed ? NULL : Py_NewRef(Py_None);
 }
@@ -206,16 +206,16 @@ static PyObject *syncs_done(PyObject *object, PyObject *unused)
 static PyObject *syncs_fd(PyObject *object, void *unused)
 {
     (void)unused;
-    return PyLong_FromLong(((Syncs *)object)->event);
+    return PyLong_FromLong(((Syncs *)object)->event_fd);
 }
 
 static PyMethodDef methods[] = {
-    {"begin", syncs_py_begin, METH_VARARGS, "The descriptor may be closed at once."},
-    {"done", syncs_done, METH_NOARGS, "Answer what is done."},
-    {"close", syncs_close, METH_NOARGS, "Waits for what is under way."},
+    {"begin", syncs_begin, METH_VARARGS, "Start an fsync. The caller may close the descriptor at once."},
+    {"done", syncs_done, METH_NOARGS, "Run the callbacks of the completed fsyncs."},
+    {"close", syncs_close, METH_NOARGS, "Wait for the outstanding fsyncs and stop the threads."},
     {NULL, NULL, 0, NULL},
 };
-static PyGetSetDef attributes[] = {{"fd", syncs_fd, NULL, "Has an event when something is done.", NULL}, {0}};
+static PyGetSetDef attributes[] = {{"fd", syncs_fd, NULL, "An eventfd that signals completed fsyncs.", NULL}, {0}};
 static PyType_Slot slots[] = {{Py_tp_new, syncs_new}, {Py_tp_dealloc, syncs_free}, {Py_tp_methods, methods},
                               {Py_tp_getset, attributes}, {0, NULL}};
 PyType_Spec syncs_spec = {"hasys.fastpath._native.Syncs", sizeof(Syncs), 0, Py_TPFLAGS_DEFAULT, slots};
