@@ -4,7 +4,7 @@ kind: Group
 metadata: {name: db}
 spec:
   nodes: [{name: n1, priority: 100}, {name: n2, priority: 50}]
-  failover: {mode: Auto, stopTimeout: 3m}      # above the stop time of the database
+  failover: {mode: Auto, stopTimeout: 3m}      # Longer than the database's stop timeout.
 ---
 apiVersion: hasys/v1
 kind: SharedDisk
@@ -20,11 +20,11 @@ apiVersion: hasys/v1
 kind: Database
 metadata: {name: db-server, group: db}
 spec:
-  after: [db-disk, db-ip]                      # stops before its address goes, so it can tell its clients
+  after: [db-disk, db-ip]                      # Stops before the address, so it can notify its clients.
   user: postgres
   workingDirectory: /srv/postgresql
   start: [/usr/lib/postgresql/15/bin/pg_ctl, -D, /srv/postgresql/data, -l, /srv/postgresql/log, -w, -t, "300", start]
   stop: [/usr/lib/postgresql/15/bin/pg_ctl, -D, /srv/postgresql/data, -m, fast, -w, stop]
   status: [/usr/lib/postgresql/15/bin/pg_isready, -q]
-  startTimeout: 5m                             # recovery after a crash included
+  startTimeout: 5m                             # Includes crash recovery.
   stopTimeout: 2m

@@ -1,11 +1,11 @@
-# Web servers on three nodes share the clients of one address. Their database is a pair, and begins first.
+# Web servers on three nodes share the clients of one address. Their database runs on a pair of nodes and starts first.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: shop}
 spec:
   mode: Farm
   nodes: [{name: n1}, {name: n2}, {name: n3}]
-  needs: [orders]                        # wherever it runs
+  needs: [orders]                        # It may run on any of its nodes.
 ---
 apiVersion: hasys/v1
 kind: Application
@@ -28,7 +28,7 @@ kind: PostgreSQL
 metadata: {name: orders-db, group: orders}
 spec: {cluster: 15/main}
 ---
-# What the web servers connect to.
+# The address to which the web servers connect.
 apiVersion: hasys/v1
 kind: VirtualIP
 metadata: {name: orders-ip, group: orders}

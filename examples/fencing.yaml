@@ -1,16 +1,16 @@
-# How two servers are switched off from outside when they are lost. Needed on each node: apt-get install fence-agents ipmitool, and the
-# file with the secret (chmod 600), one line per option, like password=...
+# Power fencing for two servers. Each node needs the packages fence-agents and ipmitool, and the secret file (chmod 600)
+# with one option per line, such as password=...
 apiVersion: hasys/v1
 kind: Fencing
-metadata: {name: n1}             # the node that is switched off
+metadata: {name: n1}             # The node to fence.
 spec:
-  agent: fence_ipmilan           # or the absolute path of a program that speaks like one
+  agent: fence_ipmilan           # Or the absolute path of a compatible program.
   options: {ip: 192.0.2.11, username: hasys, lanplus: "1"}
   secretFile: /etc/hasys/n1.fence
   action: Reboot                 # Reboot | Off
-  delay: 5s                      # lost for so long before it is fenced
-  timeout: 60s                   # of the agent
-  wait: 1h                       # groups with programs or file systems start elsewhere when this is over, or once it is fenced
+  delay: 5s                      # How long the node must be lost before it is fenced.
+  timeout: 60s                   # The timeout of the agent.
+  wait: 1h                       # Groups with programs or file systems wait this long, or until the node is fenced.
 ---
 apiVersion: hasys/v1
 kind: Fencing
@@ -19,5 +19,5 @@ spec:
   agent: fence_ipmilan
   options: {ip: 192.0.2.12, username: hasys, lanplus: "1"}
   secretFile: /etc/hasys/n2.fence
-  nodes: [n1]                    # who reaches the device; left out: every other node
+  nodes: [n1]                    # The nodes that can reach the device. The default is every other node.
   wait: 1h

@@ -1,4 +1,5 @@
-# Two web servers behind one address. These nodes run no web server: the Active shares the clients among the two.
+# Two web servers behind one address. The cluster nodes run no web server. The Active distributes the clients between
+# the two servers.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: front}
@@ -12,7 +13,7 @@ spec:
   port: 80
   servers:
     - {address: 192.0.2.181}
-    - {address: 192.0.2.182, weight: 2}     # gets twice as many clients
+    - {address: 192.0.2.182, weight: 2}     # Gets twice as many clients.
   check: {http: {path: /health}}
 ---
 apiVersion: hasys/v1

@@ -1,4 +1,4 @@
-# Three services on two nodes that both work, and n3 as the one Standby for all of them (N:1).
+# Three services on two working nodes, with n3 as the shared Standby for all of them (N:1).
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: mail}

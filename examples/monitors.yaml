@@ -1,4 +1,4 @@
-# What is watched beside a group's own resources, and what follows: one example of each kind of monitor.
+# One example of each kind of monitor. Monitors are health checks in addition to a group's own resources.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: shop}
@@ -17,8 +17,8 @@ spec:
   after: [shop-ip]
   run: {command: [python3, -m, http.server, "8080"], workingDirectory: /srv}
 ---
-# Processes by name or command line. A lost one is started again by a command, at most 5 times in a row;
-# when that does not help, the group fails over.
+# Checks processes by name or command line. A command restarts a missing process, at most 5 times in a row. If that does
+# not help, the group fails over.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: helpers, group: shop}
@@ -29,7 +29,7 @@ spec:
   action: Restart
   restart: {command: [/etc/init.d/stock-feed, start], startTime: 30s, retries: 5, backoff: 10s, then: Failover}
 ---
-# Between 2 and 50 workers; else the application is restarted in place.
+# Restarts the application in place unless 1 to 50 workers are running.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: workers, group: shop}
@@ -38,7 +38,7 @@ spec:
   action: Restart
   restart: {resource: shop-app}
 ---
-# Both networks, on every node: on: All shows the state of the Standby too.
+# Checks both networks. With "on: All", the check runs on every node and also shows the state of the Standby.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: cables, group: shop}
@@ -46,7 +46,8 @@ spec:
   network: {interfaces: [eth0, eth1], need: All}
   on: All
 ---
-# The gateway, from every node. Lost for the Active alone: failover. Lost for all: nothing moves.
+# Pings the gateway from every node. If only the Active loses it, the group fails over. If all nodes lose it, the group
+# stays.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: gateway, group: shop}
@@ -55,7 +56,7 @@ spec:
   on: All
   action: Failover
 ---
-# Over the limit 10 times in a row, not counted in the first 2 minutes.
+# Fails after 10 consecutive checks above the limit. Checks in the first 2 minutes do not count.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: busy, group: shop}
@@ -66,7 +67,7 @@ kind: Monitor
 metadata: {name: memory, group: shop}
 spec: {memory: {limit: 90}, interval: 30s, action: Alert}
 ---
-# Mounts that must be there, and writable; space, and whether the disk answers at all.
+# Checks that a file system is mounted and writable, that it has free space, and that a disk responds.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: mounts, group: shop}
@@ -82,19 +83,19 @@ kind: Monitor
 metadata: {name: disk, group: shop}
 spec: {volume: {device: /dev/sdb}, interval: 10s, timeout: 8s, action: Failover}
 ---
-# A lost address is created anew by itself; only if that does not help for 25 s the group fails over.
+# hasys restores a lost address automatically. The group fails over only if the address is still missing after 25 s.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: address, group: shop}
 spec: {virtualIP: {resources: [shop-ip]}, failures: 5, action: Failover}
 ---
-# Bytes per second.
+# The limit is in bytes per second.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: traffic, group: shop}
 spec: {traffic: {interface: eth0, maximum: 110000000}, failures: 6}
 ---
-# Checkers.
+# Checks a port, a URL and an address.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: port, group: shop}
@@ -113,7 +114,7 @@ kind: Monitor
 metadata: {name: own-address, group: shop}
 spec: {ip: {addresses: [192.0.2.110]}}
 ---
-# A condition of your own: exit status 0 means well.
+# A custom check. Exit status 0 means healthy.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: condition, group: shop}
@@ -130,7 +131,7 @@ kind: Monitor
 metadata: {name: stock-serves, group: shop}
 spec: {group: {name: stock, phases: [Running]}}
 ---
-# A unit of systemd; each fault has an action of its own.
+# Checks a systemd unit, with a separate action for each kind of failure.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: time, group: shop}
@@ -138,7 +139,7 @@ spec:
   service: {unit: chrony.service, notStarted: Alert, crashed: Restart, hung: Failover, restarting: Ignore}
   restart: {command: [systemctl, restart, chrony.service]}
 ---
-# hasys's own processes.
+# Checks the hasys processes.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: hasys, group: shop}

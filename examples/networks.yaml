@@ -1,12 +1,13 @@
-# A group with an address on each of two networks, which serves as long as one of them is left. No client comes through a router.
+# A group with an address on each of two networks. It keeps serving while either network works. No client connects
+# through a router.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: files}
 spec:
   nodes: [{name: n1, priority: 100}, {name: n2, priority: 50}]
   network:
-    lost: All            # leave a node only when both interfaces are lost there
-    gateway: Ignore      # a lost default gateway does not matter
+    lost: All            # Leave a node only if it has lost both interfaces.
+    gateway: Ignore      # Ignore the loss of the default gateway.
 ---
 apiVersion: hasys/v1
 kind: VirtualIP

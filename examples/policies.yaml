@@ -1,15 +1,15 @@
-# When a group may move by itself. A shop on a disk that its own replication keeps in step on n2.
+# Policies for automatic failover. The example is a shop whose disk is replicated to n2 by its own mechanism.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: orders}
 spec:
-  nodes: [{name: n1, priority: 100}, {name: n2, priority: 50}]     # n1 is preferred, also when both boot at once
+  nodes: [{name: n1, priority: 100}, {name: n2, priority: 50}]     # Prefer n1, even if both nodes boot together.
   failover:
-    mode: Auto                                                    # or Manual; "hasys pause orders" for a while
-    gates: [replica, local-disk, may-serve]                       # each must be well on a node before it may take the group
-    limit: {failovers: 3, within: 10m, quiet: 1h}                 # then Blocked, until an operator or an hour of quiet
-    failback: {quiet: 30m}                                        # back to n1 once it has been well for half an hour
-    rebootFailedNode: true                                        # needs "reboot: {command: [systemctl, reboot]}" in node.yaml
+    mode: Auto                                                    # Or Manual. "hasys pause orders" suspends it.
+    gates: [replica, local-disk, may-serve]                       # Each must pass before a node may take the group.
+    limit: {failovers: 3, within: 10m, quiet: 1h}                 # Then Blocked, until an operator acts or 1h is quiet.
+    failback: {quiet: 30m}                                        # Return to n1 once it has been healthy for 30m.
+    rebootFailedNode: true                                        # Needs "reboot: {command: [systemctl, reboot]}" in node.yaml.
 ---
 apiVersion: hasys/v1
 kind: VirtualIP
@@ -23,19 +23,19 @@ spec:
   after: [orders-ip]
   run: {command: [/opt/orders/serve], user: orders}
 ---
-# The last line that the script writes is the part in sync, in percent.
+# The last line of the script's output is the percentage that is in sync.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: replica, group: orders}
 spec: {script: {command: [/usr/local/bin/replica-in-sync], minimum: 95}, on: Standby, interval: 5s, failures: 1}
 ---
-# Nobody has mounted the copy on the Standby.
+# Checks that the replica is not mounted on the Standby.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: local-disk, group: orders}
 spec: {mount: {paths: [/srv/orders], unmounted: true}, on: Standby, interval: 5s, failures: 1}
 ---
-# A condition of your own gates a failover: exit status 0 opens it.
+# A custom precondition. Exit status 0 allows the failover.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: may-serve, group: orders}

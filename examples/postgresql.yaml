@@ -1,4 +1,5 @@
-# A PostgreSQL with its data on both servers, kept the same by PostgreSQL's own replication: no shared disk, no DRBD.
+# PostgreSQL with a replica on each of two servers, kept in sync by its own replication. It needs neither a shared disk
+# nor DRBD.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: ledger}
@@ -8,17 +9,18 @@ apiVersion: hasys/v1
 kind: PostgreSQL
 metadata: {name: ledger-db, group: ledger}
 spec:
-  cluster: 15/main             # as pg_lsclusters calls it, on every node
-  firstCopy: n1                # whose data count at the first start; the others get a copy of them
-  alone: GoOn                  # when one copy is left it serves on; Wait: commits wait for a second copy
+  cluster: 15/main             # The name that pg_lsclusters shows, the same on every node.
+  firstCopy: n1                # This node's data is used at the first start and copied to the others.
+  alone: GoOn                  # Keep serving with one replica. With Wait, commits wait for a second one.
 ---
-# The address that writes go to: up once the database confirms commits.
+# The address for writes. It comes up once the database acknowledges commits.
 apiVersion: hasys/v1
 kind: VirtualIP
 metadata: {name: ledger-ip, group: ledger}
 spec: {address: 192.0.2.160/24, interface: eth0, after: [ledger-db]}
 ---
-# For who only reads, and can bear data that are a moment old: on a server that follows, as long as there is one.
+# An address for read-only clients that tolerate slightly stale data. It runs on a standby server whenever one is
+# available.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: ledger-read}

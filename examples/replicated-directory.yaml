@@ -1,4 +1,4 @@
-# A MariaDB whose files are the same on both servers at every moment: no shared disk, no partition, no DRBD.
+# MariaDB with files that are identical on both servers at all times. It needs no shared disk, partition or DRBD.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: orders}
@@ -9,10 +9,10 @@ kind: ReplicatedDirectory
 metadata: {name: orders-data, group: orders}
 spec:
   path: /var/lib/mysql
-  firstCopy: n1                # whose files count at the first start; the others get a copy of them
-  joinLimit: 200MB/s           # leaves the network to the clients while a copy catches up
+  firstCopy: n1                # This node's files are used at the first start and copied to the others.
+  joinLimit: 200MB/s           # Leaves bandwidth for clients during a resync.
 ---
-# The same settings wherever the database runs: who edits the file there need not think of the other server.
+# Keeps the configuration identical on both servers. An edit on the Active reaches the other server automatically.
 apiVersion: hasys/v1
 kind: ConfigFile
 metadata: {name: orders-settings, group: orders}

@@ -1,4 +1,4 @@
-# Folders for the clients of the network: on one address, whichever server is up.
+# File shares for network clients. Each is served at one address by whichever server is up.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: files}
@@ -14,7 +14,7 @@ kind: VirtualIP
 metadata: {name: files-ip, group: files}
 spec: {address: 192.0.2.175/24, interface: eth0, after: [files-data]}
 ---
-# Samba on each node needs one line at the end of its smb.conf: include = /run/hasys/smb.conf
+# On each node, smb.conf must end with this line: include = /run/hasys/smb.conf
 apiVersion: hasys/v1
 kind: Share
 metadata: {name: offers, group: files}
@@ -25,7 +25,7 @@ kind: Group
 metadata: {name: plans}
 spec: {nodes: [{name: n1, priority: 50}, {name: n2, priority: 100}]}
 ---
-# By NFS, from a disk that both servers reach; a ReplicatedDirectory serves as well. The address comes last, and goes first.
+# An NFS export from a shared disk. A ReplicatedDirectory also works. The address starts last and stops first.
 apiVersion: hasys/v1
 kind: SharedDisk
 metadata: {name: plans-disk, group: plans}

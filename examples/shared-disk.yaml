@@ -1,5 +1,5 @@
-# A web server whose files lie on a disk that both nodes reach (SAN, shared SCSI, iSCSI). The disk is mounted on the
-# Active alone. Make the file system with multi-mount protection as a second guard: mkfs.ext4 -O mmp DEVICE
+# A web server with its files on a disk that both nodes can reach (SAN, shared SCSI, iSCSI). Only the Active mounts the
+# disk. As a second safeguard, create the file system with multi-mount protection: mkfs.ext4 -O mmp DEVICE
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: files}
@@ -15,13 +15,13 @@ apiVersion: hasys/v1
 kind: SharedDisk
 metadata: {name: files-disk, group: files}
 spec:
-  device: /dev/disk/by-id/wwn-0x5000c500a0b1c2d3-part1   # the same path on every node
+  device: /dev/disk/by-id/wwn-0x5000c500a0b1c2d3-part1   # The same path on every node.
   mountPoint: /srv/files
   fsType: ext4
   options: [noatime]
-  check: Preen                 # fsck before the mount: Preen (what the file system asks for) | Never | Full
-  killAfter: 3s                # at an orderly stop: who still uses the mount after this is killed
-  unmountTimeout: 5s           # a lost node gets this long, after its lease, to unmount before another one mounts
+  check: Preen                 # The fsck before mounting: Preen (as the file system requires) | Never | Full
+  killAfter: 3s                # A graceful stop kills processes that still use the mount after this time.
+  unmountTimeout: 5s           # Time for a lost node to unmount after its lease, before another node mounts.
 ---
 apiVersion: hasys/v1
 kind: Application

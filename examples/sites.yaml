@@ -1,6 +1,6 @@
-# Two servers at one site, and one at another: the service comes to n3 by an operator's word alone
-# (hasys switchover shop --to n3), and has an address of the network there, where a name leads the clients.
-# docs/reference/sites.md
+# Two servers at the primary site and one at a remote site. Failover to n3 is manual (hasys switchover shop --to n3).
+# There the service has an address in the remote network, and a DNS name directs the clients to it.
+# See docs/reference/sites.md.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: shop}
@@ -8,7 +8,7 @@ spec:
   nodes:
     - {name: n1, priority: 100}
     - {name: n2}
-    - {name: n3, takeover: Manual} # follows by itself where n3 is a member with a site of its own
+    - {name: n3, takeover: Manual} # This is the default if n3 is a member at another site.
 ---
 apiVersion: hasys/v1
 kind: VirtualIP
@@ -26,8 +26,8 @@ metadata: {name: shop-name, group: shop}
 spec:
   after: [shop-ip, shop-ip-there]
   name: shop.example.com
-  servers: [192.0.2.53, 198.51.100.53]      # one at each site that takes updates
-  keyFile: /etc/hasys/dns.key               # tsig-keygen hasys >/etc/hasys/dns.key, then the same file on each node
+  servers: [192.0.2.53, 198.51.100.53]      # One server at each site that accepts updates.
+  keyFile: /etc/hasys/dns.key               # Run tsig-keygen hasys >/etc/hasys/dns.key, and copy it to each node.
 ---
 apiVersion: hasys/v1
 kind: Application

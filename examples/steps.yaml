@@ -1,4 +1,4 @@
-# Every other kind of step: a command with its undo, a service of systemd, a pause.
+# The remaining kinds of step: a command with an undo command, a systemd service, and a delay.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: steps}
@@ -13,10 +13,10 @@ spec: {address: 192.0.2.130/24, interface: eth0}
 apiVersion: hasys/v1
 kind: Command
 metadata: {name: open-firewall, group: steps}
-spec:                                          # once per start of the group; the undo at each orderly stop
+spec:                                          # Runs once per start. The undo runs at each graceful stop.
   run: {command: [nft, add, element, inet, filter, served, "{ 192.0.2.130 }"], timeout: 10s}
   undo: {command: [nft, delete, element, inet, filter, served, "{ 192.0.2.130 }"], timeout: 10s}
-  onStartFailure: Continue                     # nor does a failed undo hold the stop up
+  onStartFailure: Continue                     # A failed undo does not block the stop either.
 ---
 apiVersion: hasys/v1
 kind: Delay

@@ -1,9 +1,9 @@
-# A page behind a virtual IP, with a monitor that sees the first answer after a failover: its timeline is in
-# `hasys history page`. What is exported is asked for in node.yaml (docs/telemetry.md), on each node:
+# A web page behind a virtual IP, with a monitor that detects the first response after a failover. `hasys history page`
+# shows the timeline. Configure the export of metrics in node.yaml on each node (see docs/telemetry.md):
 #   telemetry:
 #     prometheus: {port: 7414}
 #     otlp: {endpoint: "http://192.0.2.200:4317", interval: 15s}
-# grafana/hasys.json is a dashboard of these metrics.
+# grafana/hasys.json is a dashboard for these metrics.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: page}
@@ -28,6 +28,6 @@ kind: Monitor
 metadata: {name: answers, group: page}
 spec:
   http: {url: "http://192.0.2.120:8090/"}
-  interval: 200ms            # the time of the first answer is known to one interval
+  interval: 200ms            # The time of the first response is accurate to one interval.
   timeout: 150ms
   action: Alert

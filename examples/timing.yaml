@@ -1,8 +1,9 @@
-# How soon a lost node is noticed, and how soon its lease ends. Change it in a running cluster: nothing moves, and the longer of old and new lease
-# times counts until all have heard the new one. What does not fit together is refused with both figures.
+# Sets how soon a lost node is detected and its lease expires. A running cluster accepts the change without moving any
+# group. The longer of the old and the new lease time applies until all members know the new one. Inconsistent values
+# are refused with an error that shows both.
 apiVersion: hasys/v1
 kind: Cluster
-metadata: {name: demo}                 # of this cluster: hasys get clusters
+metadata: {name: demo}                 # The name of this cluster. See "hasys get clusters".
 spec:
-  profile: default                     # or fast, wan: every time that is left out comes from it
-  timing: {ttl: 1.2s}                  # a node that was silent for so long is out
+  profile: default                     # Or fast, or wan. The profile supplies every omitted value.
+  timing: {ttl: 1.2s}                  # A node that is unreachable for this long loses its lease.

@@ -1,4 +1,4 @@
-# Two servers and a witness. Where a server has a second network: hasys_addresses: [192.0.2.11, 198.51.100.11]
+# Two servers and a witness. For a server on a second network, set hasys_addresses: [192.0.2.11, 198.51.100.11].
 hasys:
   hosts:
     n1: {ansible_host: 192.0.2.11}

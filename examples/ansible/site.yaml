@@ -1,20 +1,20 @@
 # ansible-playbook -i inventory.yaml site.yaml
-- name: Machines become a cluster
+- name: Create the cluster
   hosts: hasys
   become: true
   gather_facts: false
   roles:
     - hasys.cluster.member
 
-- name: The cluster keeps a web server running
+- name: Run a web server on the cluster
   hosts: hasys[0]
   become: true
   gather_facts: false
   tasks:
-    - name: Every member is there
+    - name: Wait until every member is ready
       hasys.cluster.status_info:
         wait: true
 
-    - name: Groups are as the manifest says
+    - name: Apply the manifest
       hasys.cluster.apply:
         manifest: "{{ lookup('ansible.builtin.file', 'web.yaml') }}"

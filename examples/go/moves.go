@@ -1,7 +1,7 @@
-// Says each move of a group as it happens; with a second word, moves it there first.
+// Prints each move of a group as it happens. With a second argument, it first moves the group to that node.
 //
 //	go run moves.go web
-//	go run moves.go web n2          # settings: $HASYS_CONTEXT, the client.yaml of the cluster
+//	go run moves.go web n2          # $HASYS_CONTEXT names the cluster's client.yaml
 package main
 
 import (
@@ -31,10 +31,10 @@ func main() {
 			log.Fatal(err)
 		}
 	}
-	err = client.WatchStatus(ctx, group, func(status *api.StatusResponse) error { // goes on at another server when one is lost
-		now := status.Groups[0]
-		if now.Active != "" && now.Active != active {
-			active = now.Active
+	err = client.WatchStatus(ctx, group, func(status *api.StatusResponse) error { // Survives the loss of a server.
+		current := status.Groups[0]
+		if current.Active != "" && current.Active != active {
+			active = current.Active
 			fmt.Printf("%s runs on %s\n", group, active)
 		}
 		return nil

@@ -1,5 +1,5 @@
-# Alerts for Prometheus: rule_files: [hasys.rules.yaml]. Every node exports the whole cluster, so each rule takes one word
-# for all of them. `job` is that of your scrape configuration.
+# Prometheus alerts. Load them with rule_files: [hasys.rules.yaml]. Every node exports the metrics of the whole cluster,
+# so each rule aggregates over all nodes. `job` is the job name from your scrape configuration.
 groups:
   - name: hasys
     rules:
@@ -39,7 +39,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.group }}: {{ $labels.monitor }} is not content on {{ $labels.node }}"}
       - alert: HasysCopyBehind
-        # at another site it is half a minute behind, as it should be
+        # A replica at another site normally lags by half a minute.
         expr: >-
           min by (job, group, directory, node) (hasys_copy_in_step) == 0
           unless max by (job, group, directory, node) (hasys_copy_age_seconds) < 600

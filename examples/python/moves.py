@@ -1,8 +1,8 @@
-"""Say each move of a group as it happens; with a second word, move it there first.
+"""Print each move of a group as it happens. With a second argument, first move the group to that node.
 
 pip install hasys_client-*.whl
 python moves.py web
-python moves.py web n2        # settings: $HASYS_CONTEXT, the client.yaml of the cluster
+python moves.py web n2        # $HASYS_CONTEXT names the cluster's client.yaml
 """
 
 import asyncio
@@ -14,16 +14,16 @@ from hasys.api.client.context import load_context
 from hasys.v1 import objects_pb2 as pb
 
 
-async def main(group: str, to: str = "") -> None:
+async def main(group: str, target: str = "") -> None:
     async with Client(load_context(os.environ["HASYS_CONTEXT"])) as client:
-        if to:
-            await client.create_operation(pb.OperationSpec(type=pb.OperationSpec.Switchover, group=group, node=to))
+        if target:
+            await client.create_operation(pb.OperationSpec(type=pb.OperationSpec.Switchover, group=group, node=target))
         active = None
-        async for status in client.watch_status(group):  # goes on at another server when one is lost
-            (now,) = status.groups
-            if now.active and now.active != active:
-                print(f"{group} runs on {now.active}", flush=True)
-                active = now.active
+        async for status in client.watch_status(group):  # Continues on another server if one is lost.
+            (current,) = status.groups
+            if current.active and current.active != active:
+                print(f"{group} runs on {current.active}", flush=True)
+                active = current.active
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
-// Says each move of a group as it happens; with a second word, moves it there first.
+// Prints each move of a group as it happens. With a second argument, it first moves the group to that node.
 //
 //     npm install hasys-client-*.tgz
 //     node moves.js web
-//     node moves.js web n2          # settings: $HASYS_CONTEXT, the client.yaml of the cluster
+//     node moves.js web n2          # $HASYS_CONTEXT names the cluster's client.yaml
 
 import { Client, loadContext, OperationSpec_Type } from 'hasys-client'
 
@@ -11,10 +11,10 @@ const client = new Client(await loadContext())
 if (node) await client.createOperation({ type: OperationSpec_Type.Switchover, group, node })
 let active = ''
 for await (const status of client.watchStatus(group)) {
-  // goes on at another server when one is lost
-  const [now] = status.groups
-  if (now?.active && now.active !== active) {
-    active = now.active
+  // If a server is lost, the stream continues on another one.
+  const [current] = status.groups
+  if (current?.active && current.active !== active) {
+    active = current.active
     console.log(`${group} runs on ${active}`)
   }
 }

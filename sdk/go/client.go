@@ -1,4 +1,5 @@
-// Package hasys asks clusters of hasys: groups, nodes, failovers, events. Any server of a cluster answers.
+// Package hasys is a client for hasys clusters. It reads and changes groups and nodes, requests failovers and watches
+// events. Any server of a cluster can handle a call.
 package hasys
 
 import (
@@ -24,179 +25,180 @@ import (
 )
 
 const (
-	// Timeout of one call, all attempts together, where its context has none.
-	Timeout      = 5 * time.Second
-	connectLimit = time.Second
-	attemptLimit = 2 * time.Second        // a frozen server answers nothing, and another one does
-	stagger      = 150 * time.Millisecond // then the next server is tried beside one that has not answered
-	shunned      = 2 * time.Second        // a server that failed is asked after all others
-	elsewhere    = 1200 * time.Millisecond
-	firstPause   = 20 * time.Millisecond
-	longestPause = 200 * time.Millisecond
-	messageBytes = 16 << 20
+	// Timeout limits one call, including all retries, if the call's context has no deadline.
+	Timeout         = 5 * time.Second
+	connectTimeout  = time.Second
+	attemptTimeout  = 2 * time.Second         // If a server is frozen, another one can still respond.
+	connectStagger  = 150 * time.Millisecond  // After this, the next server is tried in parallel.
+	avoidPeriod     = 2 * time.Second         // A server that failed is tried last for this long.
+	noMajorityRetry = 1200 * time.Millisecond // Other servers are tried for this long if one reports no majority.
+	initialBackoff  = 20 * time.Millisecond
+	maxBackoff      = 200 * time.Millisecond
+	maxMessageBytes = 16 << 20
 )
 
-// Client of one cluster. Safe for several goroutines.
+// Client is a connection to one cluster. It is safe for concurrent use.
 type Client struct {
-	servers []*server
-	mutex   sync.Mutex // of preferred and each server's shun
-	prefer  *server
+	servers   []*server
+	mutex     sync.Mutex // Protects preferred and each server's avoidUntil.
+	preferred *server
 }
 
 type server struct {
-	target string
-	conn   *grpc.ClientConn
-	shun   time.Time
+	target     string
+	conn       *grpc.ClientConn
+	avoidUntil time.Time
 }
 
-// Dial begins to connect, and waits for nothing.
+// Dial starts connecting to the servers and returns without waiting.
 func Dial(settings *Context) (*Client, error) {
 	client := &Client{}
 	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(credentials.NewTLS(settings.TLS)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: time.Second}),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(messageBytes), grpc.ForceCodec(codec{})),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.ForceCodec(codec{})),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
-			MinConnectTimeout: connectLimit,
+			MinConnectTimeout: connectTimeout,
 		}),
 	}
 	for _, target := range settings.Servers {
 		conn, err := grpc.Dial(target, options...)
 		if err != nil {
 			client.Close()
-			return nil, failure(fmt.Sprintf("%s: %v", target, err), Refused)
+			return nil, newError(fmt.Sprintf("%s: %v", target, err), Refused)
 		}
 		client.servers = append(client.servers, &server{target: target, conn: conn})
 	}
-	client.prefer = client.servers[0]
+	client.preferred = client.servers[0]
 	return client, nil
 }
 
-// Close ends every connection.
+// Close closes all connections.
 func (c *Client) Close() {
-	for _, one := range c.servers {
-		one.conn.Close()
+	for _, srv := range c.servers {
+		srv.conn.Close()
 	}
 }
 
-// Call makes one call of the API, and repeats it until the context's time is over while servers are unavailable. All
-// attempts have the same number, by which servers know that they have done it already:
+// Call makes one API call. While servers are unavailable, it retries until the context expires. All attempts carry the
+// same request ID, so that servers can detect a repetition.
 //
 //	client.Call(ctx, func(ctx context.Context, conn grpc.ClientConnInterface, options ...grpc.CallOption) error {
-//		answer, err = api.NewResourcesClient(conn).List(ctx, &api.ListRequest{Kind: "Group"}, options...)
+//		response, err = api.NewResourcesClient(conn).List(ctx, &api.ListRequest{Kind: "Group"}, options...)
 //		return err
 //	})
 func (c *Client) Call(
 	ctx context.Context, call func(context.Context, grpc.ClientConnInterface, ...grpc.CallOption) error,
 ) error {
-	if _, has := ctx.Deadline(); !has {
+	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
 		limited, cancel := context.WithTimeout(ctx, Timeout)
 		defer cancel()
 		ctx = limited
 	}
-	ctx = metadata.AppendToOutgoingContext(ctx, "hasys-request", number())
-	begun, pause, lost := time.Now(), firstPause, false
-	var last *Error
+	ctx = metadata.AppendToOutgoingContext(ctx, "hasys-request", newRequestID())
+	started, delay, responseLost := time.Now(), initialBackoff, false
+	var lastErr *Error
 	for ctx.Err() == nil {
-		one, err := c.find(ctx)
+		srv, err := c.pickServer(ctx)
 		if err == nil {
 			var trailer metadata.MD
-			attempt, cancel := context.WithTimeout(ctx, attemptLimit)
-			err = call(attempt, one.conn, grpc.Trailer(&trailer))
+			attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
+			err = call(attempt, srv.conn, grpc.Trailer(&trailer))
 			cancel()
 			if err == nil {
-				c.follow(trailer)
+				c.preferLeader(trailer)
 				return nil
 			}
-			last = fromStatus(err, trailer)
-			if errors.Is(last, Refused) {
-				if lost && !errors.Is(last, NotFound) {
-					return failure("an earlier attempt may have been done: its answer was lost; sent again: "+last.Text, Unknown)
+			lastErr = fromStatus(err, trailer)
+			if errors.Is(lastErr, Refused) {
+				if responseLost && !errors.Is(lastErr, NotFound) {
+					return newError("an earlier attempt may have been done: its answer was lost; sent again: "+lastErr.Text, Unknown)
 				}
-				return last
+				return lastErr
 			}
-			lost = lost || errors.Is(last, Unknown)
-			c.avoid(one)
-			if errors.Is(last, NoMajority) && time.Since(begun) >= elsewhere {
+			responseLost = responseLost || errors.Is(lastErr, Unknown)
+			c.avoid(srv)
+			if errors.Is(lastErr, NoMajority) && time.Since(started) >= noMajorityRetry {
 				break
 			}
 		} else {
-			last = fromStatus(err, nil)
+			lastErr = fromStatus(err, nil)
 		}
-		pause = rest(ctx, pause)
+		delay = sleepBackoff(ctx, delay)
 	}
-	if last == nil {
-		last = failure("no server answered in time", Unavailable)
+	if lastErr == nil {
+		lastErr = newError("no server answered in time", Unavailable)
 	}
-	if lost {
-		return failure("the request may have been done: "+last.Text, Unknown)
+	if responseLost {
+		return newError("the request may have been done: "+lastErr.Text, Unknown)
 	}
-	return last
+	return lastErr
 }
 
-// Status is what 'hasys status' shows; an empty group: of all.
-func (c *Client) Status(ctx context.Context, group string) (answer *api.StatusResponse, err error) {
+// Status returns the status that 'hasys status' shows. An empty group selects all groups.
+func (c *Client) Status(ctx context.Context, group string) (response *api.StatusResponse, err error) {
 	err = c.Call(ctx, func(ctx context.Context, conn grpc.ClientConnInterface, options ...grpc.CallOption) (err error) {
-		answer, err = api.NewStatusClient(conn).Get(ctx, &api.StatusRequest{Group: group}, options...)
+		response, err = api.NewStatusClient(conn).Get(ctx, &api.StatusRequest{Group: group}, options...)
 		return err
 	})
-	return answer, err
+	return response, err
 }
 
-// CreateOperation asks for a switchover, a failover, ...; done at most once however often the connection breaks.
-func (c *Client) CreateOperation(ctx context.Context, spec *api.OperationSpec) (answer *api.Operation, err error) {
-	request := &api.CreateOperationRequest{Spec: spec, RequestId: number()}
+// CreateOperation requests an operation such as a switchover or a failover. The operation is created at most once,
+// however often the connection breaks.
+func (c *Client) CreateOperation(ctx context.Context, spec *api.OperationSpec) (response *api.Operation, err error) {
+	request := &api.CreateOperationRequest{Spec: spec, RequestId: newRequestID()}
 	err = c.Call(ctx, func(ctx context.Context, conn grpc.ClientConnInterface, options ...grpc.CallOption) (err error) {
-		answer, err = api.NewOperationsClient(conn).Create(ctx, request, options...)
+		response, err = api.NewOperationsClient(conn).Create(ctx, request, options...)
 		return err
 	})
-	return answer, err
+	return response, err
 }
 
-// Apply stores all objects or none. An *Error has the Faults.
-func (c *Client) Apply(ctx context.Context, request *api.ApplyRequest) (answer *api.ApplyResponse, err error) {
+// Apply stores all objects or none. If the input is invalid, the returned *Error lists the Faults.
+func (c *Client) Apply(ctx context.Context, request *api.ApplyRequest) (response *api.ApplyResponse, err error) {
 	err = c.Call(ctx, func(ctx context.Context, conn grpc.ClientConnInterface, options ...grpc.CallOption) (err error) {
-		answer, err = api.NewResourcesClient(conn).Apply(ctx, request, options...)
+		response, err = api.NewResourcesClient(conn).Apply(ctx, request, options...)
 		return err
 	})
-	return answer, err
+	return response, err
 }
 
-// find returns a connected server: the preferred one if it is; else whichever connects first.
-func (c *Client) find(ctx context.Context) (*server, error) {
-	order := c.order()
-	if order[0].conn.GetState() == connectivity.Ready {
-		return order[0], nil
+// pickServer returns a connected server: the preferred one if it is connected, and otherwise the first to connect.
+func (c *Client) pickServer(ctx context.Context) (*server, error) {
+	ranked := c.rankServers()
+	if ranked[0].conn.GetState() == connectivity.Ready {
+		return ranked[0], nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, connectLimit+time.Duration(len(order))*stagger)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout+time.Duration(len(ranked))*connectStagger)
 	defer cancel()
-	found := make(chan *server, len(order))
-	for place, one := range order {
-		go func(one *server, after time.Duration) {
+	results := make(chan *server, len(ranked))
+	for index, srv := range ranked {
+		go func(srv *server, after time.Duration) {
 			select {
 			case <-time.After(after):
-				if !connected(ctx, one.conn) {
-					one = nil
+				if !waitConnected(ctx, srv.conn) {
+					srv = nil
 				}
 			case <-ctx.Done():
-				one = nil
+				srv = nil
 			}
-			found <- one
-		}(one, time.Duration(place)*stagger)
+			results <- srv
+		}(srv, time.Duration(index)*connectStagger)
 	}
-	for range order {
-		if one := <-found; one != nil {
+	for range ranked {
+		if srv := <-results; srv != nil {
 			c.mutex.Lock()
-			c.prefer = one
+			c.preferred = srv
 			c.mutex.Unlock()
-			return one, nil
+			return srv, nil
 		}
 	}
-	return nil, failure("no server reached: tried "+strings.Join(c.targets(), ", "), Unavailable)
+	return nil, newError("no server reached: tried "+strings.Join(c.targets(), ", "), Unavailable)
 }
 
-func connected(ctx context.Context, conn *grpc.ClientConn) bool {
+func waitConnected(ctx context.Context, conn *grpc.ClientConn) bool {
 	for {
 		switch state := conn.GetState(); state {
 		case connectivity.Ready:
@@ -204,8 +206,8 @@ func connected(ctx context.Context, conn *grpc.ClientConn) bool {
 		case connectivity.TransientFailure, connectivity.Shutdown:
 			return false
 		default:
-			if idle, can := interface{}(conn).(interface{ Connect() }); can { // gRPC since 1.41 waits for it
-				idle.Connect()
+			if connector, ok := interface{}(conn).(interface{ Connect() }); ok { // gRPC 1.41 and later wait for this call.
+				connector.Connect()
 			}
 			if !conn.WaitForStateChange(ctx, state) {
 				return false
@@ -214,39 +216,39 @@ func connected(ctx context.Context, conn *grpc.ClientConn) bool {
 	}
 }
 
-func (c *Client) order() []*server {
+func (c *Client) rankServers() []*server {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	now, order := time.Now(), append([]*server(nil), c.servers...)
-	turn := func(one *server) time.Duration {
-		if left := one.shun.Sub(now); left > 0 {
-			return left
+	now, ranked := time.Now(), append([]*server(nil), c.servers...)
+	penalty := func(srv *server) time.Duration {
+		if remaining := srv.avoidUntil.Sub(now); remaining > 0 {
+			return remaining
 		}
 		return 0
 	}
-	sort.SliceStable(order, func(a, b int) bool {
-		if x, y := turn(order[a]), turn(order[b]); x != y {
+	sort.SliceStable(ranked, func(a, b int) bool {
+		if x, y := penalty(ranked[a]), penalty(ranked[b]); x != y {
 			return x < y
 		}
-		return order[a] == c.prefer && order[b] != c.prefer
+		return ranked[a] == c.preferred && ranked[b] != c.preferred
 	})
-	return order
+	return ranked
 }
 
-func (c *Client) avoid(one *server) {
+func (c *Client) avoid(srv *server) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	one.shun = time.Now().Add(shunned)
+	srv.avoidUntil = time.Now().Add(avoidPeriod)
 }
 
-// follow goes to the leader, as an answer names it.
-func (c *Client) follow(trailer metadata.MD) {
+// preferLeader makes the leader that a response names the preferred server.
+func (c *Client) preferLeader(trailer metadata.MD) {
 	for _, targets := range trailer.Get("hasys-leader") {
 		for _, target := range strings.Split(targets, ",") {
-			for _, one := range c.servers {
-				if one.target == target {
+			for _, srv := range c.servers {
+				if srv.target == target {
 					c.mutex.Lock()
-					c.prefer = one
+					c.preferred = srv
 					c.mutex.Unlock()
 					return
 				}
@@ -256,25 +258,25 @@ func (c *Client) follow(trailer metadata.MD) {
 }
 
 func (c *Client) targets() (all []string) {
-	for _, one := range c.servers {
-		all = append(all, one.target)
+	for _, srv := range c.servers {
+		all = append(all, srv.target)
 	}
 	return all
 }
 
-// rest waits, a random part of a growing time, so that clients do not come back in step.
-func rest(ctx context.Context, pause time.Duration) time.Duration {
+// sleepBackoff sleeps with jitter, so that clients do not retry in lockstep, and returns the next, longer delay.
+func sleepBackoff(ctx context.Context, delay time.Duration) time.Duration {
 	select {
-	case <-time.After(time.Duration(float64(pause) * (0.5 + mathrand.Float64()/2))):
+	case <-time.After(time.Duration(float64(delay) * (0.5 + mathrand.Float64()/2))):
 	case <-ctx.Done():
 	}
-	if pause *= 2; pause > longestPause {
-		return longestPause
+	if delay *= 2; delay > maxBackoff {
+		return maxBackoff
 	}
-	return pause
+	return delay
 }
 
-func number() string {
+func newRequestID() string {
 	data := make([]byte, 12)
 	if _, err := rand.Read(data); err != nil {
 		panic(err)

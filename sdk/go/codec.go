@@ -2,7 +2,8 @@ package hasys
 
 import "google.golang.org/protobuf/proto"
 
-// codec reads messages by today's library: that of gRPC up to 1.33, which Debian 12 has, knows only older ones.
+// codec uses the current protobuf library. The built-in codec of gRPC up to 1.33, which Debian 12 ships, supports only
+// messages of the older library.
 type codec struct{}
 
 func (codec) Name() string { return "proto" }

@@ -10,59 +10,59 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// Context says where the servers are and who we are.
+// Context holds the server addresses of a cluster and the client's credentials.
 type Context struct {
 	Cluster string
-	Servers []string // IP:PORT, [IPv6]:PORT; the first is tried first
+	Servers []string // IP:PORT or [IPv6]:PORT. The first server is tried first.
 	TLS     *tls.Config
 }
 
-// LoadContext reads the client.yaml that 'hasys init' wrote, or the one in a folder. An empty path: the one that
-// $HASYS_CONTEXT names.
+// LoadContext reads the client.yaml that 'hasys init' wrote. The path names the file or its directory. If the path is
+// empty, $HASYS_CONTEXT is used.
 func LoadContext(path string) (*Context, error) {
 	if path == "" {
 		path = os.Getenv("HASYS_CONTEXT")
 	}
 	if path == "" {
-		return nil, failure("say which cluster: set HASYS_CONTEXT to its client.yaml", Refused)
+		return nil, newError("say which cluster: set HASYS_CONTEXT to its client.yaml", Refused)
 	}
-	if found, err := os.Stat(path); err == nil && found.IsDir() {
+	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		path = filepath.Join(path, "client.yaml")
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return nil, failure(fmt.Sprintf("%v: give the client.yaml that 'hasys init' wrote", err), Refused)
+		return nil, newError(fmt.Sprintf("%v: give the client.yaml that 'hasys init' wrote", err), Refused)
 	}
-	var said struct {
+	var config struct {
 		Cluster string
 		Servers []string
 		TLS     struct{ CA, Certificate, Key string }
 	}
-	said.TLS.CA, said.TLS.Certificate, said.TLS.Key = "ca.crt", "client.crt", "client.key"
-	if err := yaml.Unmarshal(text, &said); err != nil {
-		return nil, failure(fmt.Sprintf("%s: %v: give the client.yaml that 'hasys init' wrote", path, err), Refused)
+	config.TLS.CA, config.TLS.Certificate, config.TLS.Key = "ca.crt", "client.crt", "client.key"
+	if err := yaml.Unmarshal(text, &config); err != nil {
+		return nil, newError(fmt.Sprintf("%s: %v: give the client.yaml that 'hasys init' wrote", path, err), Refused)
 	}
-	if len(said.Servers) == 0 {
-		return nil, failure(path+": servers: expected a list of IP:PORT", Refused)
+	if len(config.Servers) == 0 {
+		return nil, newError(path+": servers: expected a list of IP:PORT", Refused)
 	}
-	file := func(name string) string {
+	resolve := func(name string) string {
 		if filepath.IsAbs(name) {
 			return name
 		}
 		return filepath.Join(filepath.Dir(path), name)
 	}
-	own, err := tls.LoadX509KeyPair(file(said.TLS.Certificate), file(said.TLS.Key))
+	keyPair, err := tls.LoadX509KeyPair(resolve(config.TLS.Certificate), resolve(config.TLS.Key))
 	if err != nil {
-		return nil, failure(fmt.Sprintf("%s: tls: %v", path, err), Refused)
+		return nil, newError(fmt.Sprintf("%s: tls: %v", path, err), Refused)
 	}
-	ca, err := os.ReadFile(file(said.TLS.CA))
+	ca, err := os.ReadFile(resolve(config.TLS.CA))
 	if err != nil {
-		return nil, failure(fmt.Sprintf("%s: tls.ca: %v", path, err), Refused)
+		return nil, newError(fmt.Sprintf("%s: tls.ca: %v", path, err), Refused)
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(ca) {
-		return nil, failure(fmt.Sprintf("%s: tls.ca: %s is no PEM file", path, file(said.TLS.CA)), Refused)
+		return nil, newError(fmt.Sprintf("%s: tls.ca: %s is no PEM file", path, resolve(config.TLS.CA)), Refused)
 	}
-	settings := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}, MinVersion: tls.VersionTLS12}
-	return &Context{said.Cluster, said.Servers, settings}, nil
+	tlsConfig := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{keyPair}, MinVersion: tls.VersionTLS12}
+	return &Context{config.Cluster, config.Servers, tlsConfig}, nil
 }

@@ -12,37 +12,38 @@ import (
 	api "hasys/client/v1"
 )
 
-// What a caller may do about a failure: errors.Is(err, hasys.Refused) and so on.
+// These errors classify a failure by what the caller can do about it. Test for them with errors.Is.
 var (
-	// Refused: the request is wrong or unsafe as it stands; nothing changed. Mend it, do not repeat it.
+	// Refused means that the request is invalid or unsafe and that nothing changed. Fix it instead of retrying.
 	Refused = errors.New("refused")
-	// Conflict is a refusal: the object changed since it was read. Read again, then decide again.
+	// Conflict is a refusal because the object changed since it was read. Read it again before deciding.
 	Conflict = errors.New("conflict")
-	// NotFound is a refusal.
+	// NotFound is a refusal because the object does not exist.
 	NotFound = errors.New("not found")
-	// Denied is a refusal: the caller may not do this.
+	// Denied is a refusal because the caller lacks permission.
 	Denied = errors.New("denied")
-	// Relist is a refusal: a watch cannot go on from that version.
+	// Relist is a refusal because a watch cannot resume from the requested version.
 	Relist = errors.New("list again")
-	// Unavailable: no leader, or no server reached. Nothing changed; the same call may succeed later.
+	// Unavailable means that there is no leader or that no server was reached. Nothing changed, and the same call may
+	// succeed later.
 	Unavailable = errors.New("unavailable")
-	// NoMajority means Unavailable for longer: a majority of the members is missing.
+	// NoMajority is a longer-lasting form of Unavailable, in which a majority of the members is missing.
 	NoMajority = errors.New("no majority")
-	// Unknown: the answer was lost, and the change may have happened. Read before repeating.
+	// Unknown means that the response was lost and the change may have been applied. Read the state before retrying.
 	Unknown = errors.New("unknown")
 )
 
-// Error is one clear line: what, where, how to mend.
+// Error describes a failure in one line: what failed, where, and how to fix it.
 type Error struct {
 	Text string
-	// Faults of an input that is wrong, each with object and field.
+	// Faults lists the errors in an invalid input, each with its object and field.
 	Faults []*api.Fault
 	kinds  []error
 }
 
 func (e *Error) Error() string { return e.Text }
 
-// Is tells errors.Is what the error means.
+// Is reports whether the error belongs to the target class. It supports errors.Is.
 func (e *Error) Is(target error) bool {
 	for _, kind := range e.kinds {
 		if kind == target {
@@ -52,19 +53,20 @@ func (e *Error) Is(target error) bool {
 	return false
 }
 
-func failure(text string, kinds ...error) *Error { return &Error{Text: text, kinds: kinds} }
+func newError(text string, kinds ...error) *Error { return &Error{Text: text, kinds: kinds} }
 
-// fromStatus says what a failed call stands for. A broken connection is Unknown: the request may have been done.
+// fromStatus converts the error of a failed call. A broken connection is Unknown, because the request may have been
+// applied.
 func fromStatus(err error, trailer metadata.MD) *Error {
-	var known *Error
-	if errors.As(err, &known) {
-		return known
+	var clientErr *Error
+	if errors.As(err, &clientErr) {
+		return clientErr
 	}
-	said := status.Convert(err)
-	has := func(key string) bool { return len(trailer.Get(key)) > 0 }
-	switch said.Code() {
+	grpcStatus := status.Convert(err)
+	hasTrailer := func(key string) bool { return len(trailer.Get(key)) > 0 }
+	switch grpcStatus.Code() {
 	case codes.InvalidArgument:
-		refusal := failure(said.Message(), Refused)
+		refusal := newError(grpcStatus.Message(), Refused)
 		if data := trailer.Get("hasys-faults-bin"); len(data) > 0 {
 			var faults api.Faults
 			if proto.Unmarshal([]byte(data[0]), &faults) == nil {
@@ -73,24 +75,24 @@ func fromStatus(err error, trailer metadata.MD) *Error {
 		}
 		return refusal
 	case codes.FailedPrecondition, codes.AlreadyExists, codes.ResourceExhausted:
-		return failure(said.Message(), Refused)
+		return newError(grpcStatus.Message(), Refused)
 	case codes.PermissionDenied, codes.Unauthenticated:
-		return failure(said.Message(), Refused, Denied)
+		return newError(grpcStatus.Message(), Refused, Denied)
 	case codes.Aborted:
-		return failure(said.Message(), Refused, Conflict)
+		return newError(grpcStatus.Message(), Refused, Conflict)
 	case codes.NotFound:
-		return failure(said.Message(), Refused, NotFound)
+		return newError(grpcStatus.Message(), Refused, NotFound)
 	case codes.OutOfRange:
-		return failure(said.Message(), Refused, Relist)
+		return newError(grpcStatus.Message(), Refused, Relist)
 	case codes.Unimplemented:
-		return failure("this server runs a version that does not know it: finish the upgrade first", Refused)
+		return newError("this server runs a version that does not know it: finish the upgrade first", Refused)
 	case codes.Unavailable:
-		if has("hasys-no-majority") {
-			return failure(said.Message(), Unavailable, NoMajority)
+		if hasTrailer("hasys-no-majority") {
+			return newError(grpcStatus.Message(), Unavailable, NoMajority)
 		}
-		if has("hasys-nothing-changed") {
-			return failure(said.Message(), Unavailable)
+		if hasTrailer("hasys-nothing-changed") {
+			return newError(grpcStatus.Message(), Unavailable)
 		}
 	}
-	return failure(fmt.Sprintf("the answer was lost: %s", said.Message()), Unknown)
+	return newError(fmt.Sprintf("the answer was lost: %s", grpcStatus.Message()), Unknown)
 }

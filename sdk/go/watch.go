@@ -11,100 +11,102 @@ import (
 )
 
 const (
-	quietStatus = 3 * time.Second  // an answer comes each second
-	quietWatch  = 20 * time.Second // and here each 15 s
+	statusIdleTimeout = 3 * time.Second  // The server sends a status every second.
+	watchIdleTimeout  = 20 * time.Second // The server sends a watch response every 15 s.
 )
 
-// WatchStatus tells the status now, after each change, and each second, until told returns an error or the context ends.
-// It goes on at another server when one is lost; an empty group: all.
-func (c *Client) WatchStatus(ctx context.Context, group string, told func(*api.StatusResponse) error) error {
-	return c.resume(ctx, quietStatus, func(ctx context.Context, conn grpc.ClientConnInterface, alive func()) error {
+// WatchStatus calls onResponse with the current status, then after each change and once a second, until onResponse
+// returns an error or the context ends. If a server is lost, it continues on another one. An empty group selects all
+// groups.
+func (c *Client) WatchStatus(ctx context.Context, group string, onResponse func(*api.StatusResponse) error) error {
+	return c.resume(ctx, statusIdleTimeout, func(ctx context.Context, conn grpc.ClientConnInterface, markAlive func()) error {
 		stream, err := api.NewStatusClient(conn).Watch(ctx, &api.StatusRequest{Group: group})
 		if err != nil {
 			return fromStatus(err, nil)
 		}
 		for {
-			answer, err := stream.Recv()
+			response, err := stream.Recv()
 			if err != nil {
 				return fromStatus(err, stream.Trailer())
 			}
-			alive()
-			if err := told(answer); err != nil {
-				return stop{err}
+			markAlive()
+			if err := onResponse(response); err != nil {
+				return callbackError{err}
 			}
 		}
 	})
 }
 
-// Watch tells what there is as ADDED, then SYNCED, then each change, until told returns an error or the context ends. A
-// lost connection is resumed without a gap. When the servers' history does not reach back that far, everything is told
-// anew from ADDED to SYNCED: what is not told again has gone meanwhile.
-func (c *Client) Watch(ctx context.Context, request *api.WatchRequest, told func(*api.WatchResponse) error) error {
+// Watch calls onResponse with the existing objects as ADDED, then SYNCED, then each change, until onResponse returns an
+// error or the context ends. It resumes after a lost connection without a gap. If the servers' history does not reach
+// back far enough, all objects are sent again from ADDED to SYNCED, and an object that is not among them has been
+// deleted.
+func (c *Client) Watch(ctx context.Context, request *api.WatchRequest, onResponse func(*api.WatchResponse) error) error {
 	version, listing := request.From, request.From == 0
-	return c.resume(ctx, quietWatch, func(ctx context.Context, conn grpc.ClientConnInterface, alive func()) error {
-		asked := &api.WatchRequest{
+	return c.resume(ctx, watchIdleTimeout, func(ctx context.Context, conn grpc.ClientConnInterface, markAlive func()) error {
+		resumed := &api.WatchRequest{
 			Kinds: request.Kinds, Group: request.Group, Labels: request.Labels, Events: request.Events, From: version,
 		}
-		stream, err := api.NewResourcesClient(conn).Watch(ctx, asked)
+		stream, err := api.NewResourcesClient(conn).Watch(ctx, resumed)
 		if err != nil {
 			return fromStatus(err, nil)
 		}
 		for {
-			answer, err := stream.Recv()
+			response, err := stream.Recv()
 			if err != nil {
-				failed := fromStatus(err, stream.Trailer())
-				if errors.Is(failed, Relist) {
+				streamErr := fromStatus(err, stream.Trailer())
+				if errors.Is(streamErr, Relist) {
 					version, listing = 0, true
-					return failure(failed.Text, Unavailable)
+					return newError(streamErr.Text, Unavailable)
 				}
-				return failed
+				return streamErr
 			}
-			alive()
-			for _, change := range answer.Changes {
+			markAlive()
+			for _, change := range response.Changes {
 				listing = listing && change.Type != api.WatchResponse_SYNCED
 			}
-			if err := told(answer); err != nil {
-				return stop{err}
+			if err := onResponse(response); err != nil {
+				return callbackError{err}
 			}
 			if !listing {
-				version = answer.ResourceVersion
+				version = response.ResourceVersion
 			}
 		}
 	})
 }
 
-// stop is the caller's own end of a watch.
-type stop struct{ error }
+// callbackError wraps the error with which the caller's callback ended a watch.
+type callbackError struct{ error }
 
 func (c *Client) resume(
-	ctx context.Context, quiet time.Duration, serve func(context.Context, grpc.ClientConnInterface, func()) error,
+	ctx context.Context, idleTimeout time.Duration, serve func(context.Context, grpc.ClientConnInterface, func()) error,
 ) error {
-	begun, answered, pause := time.Now(), false, firstPause
+	started, everReceived, delay := time.Now(), false, initialBackoff
 	for {
-		one, err := c.find(ctx)
+		srv, err := c.pickServer(ctx)
 		if err == nil {
-			part, cancel := context.WithCancel(ctx)
-			silence := time.AfterFunc(quiet, cancel) // a frozen server keeps its connection
-			heard := false
-			err = serve(part, one.conn, func() {
-				heard, answered, pause = true, true, firstPause
-				silence.Reset(quiet)
+			streamCtx, cancel := context.WithCancel(ctx)
+			idleTimer := time.AfterFunc(idleTimeout, cancel) // A frozen server keeps its connection open.
+			received := false
+			err = serve(streamCtx, srv.conn, func() {
+				received, everReceived, delay = true, true, initialBackoff
+				idleTimer.Reset(idleTimeout)
 			})
-			silence.Stop()
+			idleTimer.Stop()
 			cancel()
-			if !heard {
-				c.avoid(one)
+			if !received {
+				c.avoid(srv)
 			}
 		}
-		var own stop
+		var callbackErr callbackError
 		switch {
-		case errors.As(err, &own):
-			return own.error
+		case errors.As(err, &callbackErr):
+			return callbackErr.error
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case errors.Is(err, Refused), !answered && time.Since(begun) >= Timeout:
+		case errors.Is(err, Refused), !everReceived && time.Since(started) >= Timeout:
 			return err
 		}
-		pause = rest(ctx, pause)
+		delay = sleepBackoff(ctx, delay)
 	}
 }

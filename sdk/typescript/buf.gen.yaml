@@ -1,4 +1,4 @@
-# The types of the calls, for `npm run build`
+# Generates the API types for `npm run build`.
 version: v2
 inputs:
   - directory: ../../proto

@@ -1,4 +1,4 @@
-"""Members of a cluster, by the variables of an inventory."""
+"""A filter that builds the member list of a cluster from inventory variables."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ if TYPE_CHECKING:
 
 DOCUMENTATION = r"""
 name: members
-short_description: Members of a hasys cluster, by the variables of their hosts
+short_description: Build the member list of a hasys cluster from host variables
 version_added: 0.1.0
 description:
-  - Works also for hosts that a run leaves out, since it needs no facts.
+  - The filter needs no facts, so it also works for hosts that are excluded from the run.
 options:
   _input:
     description: The variables of each host.
@@ -28,18 +28,18 @@ members: "{{ groups['hasys'] | map('extract', hostvars) | hasys.cluster.members 
 """
 RETURN = r"""
 _value:
-  description: What M(hasys.cluster.cluster) takes as O(hasys.cluster.cluster#module:members).
+  description: The list to pass to M(hasys.cluster.cluster) as O(hasys.cluster.cluster#module:members).
   type: list
   elements: dict
 """
 
 
 def members(hosts: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """Each host's name, role, site and addresses."""
-    return [_member(host) for host in hosts]
+    """Return the name, role, site and addresses of each host."""
+    return [_build_member(host) for host in hosts]
 
 
-def _member(host: Mapping[str, Any]) -> dict[str, Any]:
+def _build_member(host: Mapping[str, Any]) -> dict[str, Any]:
     name = host["inventory_hostname"]
     addresses = host.get("hasys_addresses") or [host.get("ansible_host") or name]
     for address in addresses:
@@ -58,7 +58,7 @@ def _member(host: Mapping[str, Any]) -> dict[str, Any]:
 
 
 class FilterModule:
-    """What Ansible looks for."""
+    """The entry point through which Ansible finds the filter."""
 
     def filters(self) -> dict[str, Callable[..., Any]]:
         return {"members": members}

@@ -1,4 +1,4 @@
-"""The command line of a machine, which answers with JSON."""
+"""Runs the ``hasys`` command on the managed host and parses its JSON output."""
 
 from __future__ import annotations
 
@@ -10,49 +10,49 @@ if TYPE_CHECKING:
     from ansible.module_utils.basic import AnsibleModule
 
 CONTEXT = {"type": "path"}
-"""Argument: client settings of a cluster."""
+"""The argument spec for the path of a cluster's client settings."""
 
 
 class Hasys:
-    """``hasys`` on the machine of a module. What it refuses fails the module, with the same words."""
+    """The ``hasys`` command on the managed host. If the command fails, the module fails with the same message."""
 
     def __init__(self, module: AnsibleModule) -> None:
         self._module = module
         self.path: str | None = module.get_bin_path("hasys")
-        """None: it is not installed, which only a check forgives: what would install it did nothing."""
+        """None if hasys is not installed. Only check mode allows that, because it skips the installation."""
         if self.path is None and not module.check_mode:
             module.fail_json(msg="hasys is not installed here: the role hasys.cluster.member installs it")
 
     @property
-    def missing(self) -> bool:
-        """Whether a check finds no cluster, because what would have made it did nothing."""
+    def is_cluster_missing(self) -> bool:
+        """Whether there is no cluster because check mode skipped the tasks that would have created it."""
         if self.path is None or not self._module.check_mode:
             return self.path is None
         if context := self._module.params.get("context"):
             return not os.path.exists(context)
         settings = os.environ.get("HASYS_CONTEXT") or os.path.expanduser("~/.config/hasys/client.yaml")
-        return not os.path.exists(settings) and not self.ask("member", "here")["members"]
+        return not os.path.exists(settings) and not self.run_json("member", "here")["members"]
 
-    def ask(self, *words: str, feed: str = "") -> dict[str, Any]:
-        """The JSON that a command answers."""
-        answer: dict[str, Any] = json.loads(self.run(*words, "-o", "json", feed=feed))
-        return answer
+    def run_json(self, *args: str, stdin: str = "") -> dict[str, Any]:
+        """Run a command and return its parsed JSON output."""
+        result: dict[str, Any] = json.loads(self.run(*args, "-o", "json", stdin=stdin))
+        return result
 
-    def run(self, *words: str, feed: str = "") -> str:
-        """What a command prints."""
-        status, said, why = self.attempt(*words, feed=feed)
+    def run(self, *args: str, stdin: str = "") -> str:
+        """Run a command and return its output. Fail the module if the command fails."""
+        status, output, error = self.try_run(*args, stdin=stdin)
         if status:
-            self._module.fail_json(msg=why, rc=status)
-        return said
+            self._module.fail_json(msg=error, rc=status)
+        return output
 
-    def attempt(self, *words: str, feed: str = "") -> tuple[int, str, str]:
-        """Exit status, what it prints, and why it failed."""
+    def try_run(self, *args: str, stdin: str = "") -> tuple[int, str, str]:
+        """Run a command and return its exit status, its output and its error message."""
         context = self._module.params.get("context")
-        command = [str(self.path), *(["--context", context] if context else []), *words]
-        status, said, errors = self._module.run_command(command, data=feed, environ_update={"HASYS_LANG": "en"})
-        return status, said, errors.strip().replace("hasys: ", "", 1)
+        command = [str(self.path), *(["--context", context] if context else []), *args]
+        status, output, stderr = self._module.run_command(command, data=stdin, environ_update={"HASYS_LANG": "en"})
+        return status, output, stderr.strip().replace("hasys: ", "", 1)
 
-    def here(self, cluster: str) -> dict[str, Any] | None:
-        """The member of this cluster that the machine is."""
-        found = self.ask("member", "here")["members"]
-        return next((member for member in found if member["cluster"] == cluster), None)
+    def find_local_member(self, cluster: str) -> dict[str, Any] | None:
+        """Return this host's member of the given cluster, or None."""
+        members = self.run_json("member", "here")["members"]
+        return next((member for member in members if member["cluster"] == cluster), None)

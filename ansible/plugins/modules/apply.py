@@ -1,31 +1,31 @@
 #!/usr/bin/python
-"""Groups are as manifests say."""
+"""Applies or deletes manifests."""
 
 from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: apply
-short_description: Groups, addresses and programs of a hasys cluster are as manifests say
+short_description: Apply manifests of groups and resources to a hasys cluster
 version_added: 0.1.0
 description:
-  - Run it on one server, with C(run_once) or in a play of its own. All of the input is stored, or nothing.
-  - Manifests are plain text for all who may look at the cluster. Name files in them, not passwords.
+  - Run this module on one server, with C(run_once) or in a separate play. It stores all of the input or nothing.
+  - Every user who may view the cluster can read its manifests. Refer to files in them instead of including passwords.
 options:
   manifest:
-    description: A text with manifests, one of them as a mapping, or a list of such.
+    description: A string with manifests, one manifest as a mapping, or a list of such strings and mappings.
     type: raw
     required: true
   state:
-    description: V(absent) deletes what the manifests name. A group takes its resources along.
+    description: V(absent) deletes the objects that the manifests name. Deleting a group also deletes its resources.
     type: str
     choices: [present, absent]
     default: present
   prune:
-    description: Also remove resources that the input does not name, of groups that it names.
+    description: Also remove the resources of the named groups that the input does not list.
     type: bool
     default: false
   wait:
-    description: Until all of it runs, or is gone. A group that an operator stopped stays so.
+    description: Wait until all objects are running or deleted. A group that an operator stopped stays stopped.
     type: bool
     default: true
   timeout:
@@ -33,11 +33,11 @@ options:
     type: str
     default: 60s
   context:
-    description: Client settings of the cluster, as C(/etc/hasys/shop/client). Needed where there are several clusters.
+    description: The cluster's client settings, such as C(/etc/hasys/shop/client). Required with several clusters.
     type: path
 attributes:
   check_mode:
-    description: The cluster says what would change, and refuses what it would refuse.
+    description: The cluster validates the input and reports the changes that it would make.
     support: full
   diff_mode:
     description: Shows each manifest that differs.
@@ -46,12 +46,12 @@ author:
   - The hasys developers (@hasys)
 """
 EXAMPLES = r"""
-- name: The web server runs on one of both servers
+- name: Run the web server on one of the two servers
   hasys.cluster.apply:
     manifest: "{{ lookup('ansible.builtin.file', 'web.yaml') }}"
   run_once: true
 
-- name: Nobody needs the group any more
+- name: Delete the group
   hasys.cluster.apply:
     manifest: {apiVersion: hasys/v1, kind: Group, metadata: {name: web}}
     state: absent
@@ -59,7 +59,7 @@ EXAMPLES = r"""
 """
 RETURN = r"""
 objects:
-  description: C(kind), C(group), C(name) and C(action) of each object that was named or pruned.
+  description: The C(kind), C(group), C(name) and C(action) of each object that was named or pruned.
   returned: success
   type: list
   elements: dict
@@ -85,35 +85,35 @@ def main() -> None:
         supports_check_mode=True,
     )
     hasys, params = Hasys(module), module.params
-    if hasys.missing:
+    if hasys.is_cluster_missing:
         module.exit_json(changed=True, objects=[], msg="the cluster is not there yet: all of it would be new")
-    text = _text(params["manifest"])
+    text = _format_manifests(params["manifest"])
     if params["state"] == "present":
-        words = ["apply", *(["--prune"] if params["prune"] else []), *(["--wait"] if params["wait"] else [])]
+        args = ["apply", *(["--prune"] if params["prune"] else []), *(["--wait"] if params["wait"] else [])]
     else:
-        words = ["delete", "--ignore-not-found", *([] if params["wait"] else ["--no-wait"])]
-    words += ["-f", "-", "--timeout", params["timeout"], *(["--dry-run"] if module.check_mode else [])]
-    told = hasys.ask(*words, feed=text)
-    changed = [one for one in told["objects"] if one["action"] != "unchanged"]
-    for line in told["warnings"]:
-        module.warn(line)
-    objects = [{key: one[key] for key in ("kind", "group", "name", "action")} for one in told["objects"]]
-    module.exit_json(changed=bool(changed), objects=objects, diff=[_difference(one) for one in changed])
+        args = ["delete", "--ignore-not-found", *([] if params["wait"] else ["--no-wait"])]
+    args += ["-f", "-", "--timeout", params["timeout"], *(["--dry-run"] if module.check_mode else [])]
+    result = hasys.run_json(*args, stdin=text)
+    changed = [item for item in result["objects"] if item["action"] != "unchanged"]
+    for warning in result["warnings"]:
+        module.warn(warning)
+    objects = [{key: item[key] for key in ("kind", "group", "name", "action")} for item in result["objects"]]
+    module.exit_json(changed=bool(changed), objects=objects, diff=[_build_diff(item) for item in changed])
 
 
-def _text(manifest: Any) -> str:
-    """As the command reads it: JSON is YAML."""
+def _format_manifests(manifest: Any) -> str:
+    """Return the manifests as a YAML stream. A mapping is written as JSON, which is valid YAML."""
     if isinstance(manifest, str):
         return manifest
     documents = manifest if isinstance(manifest, list) else [manifest]
-    return "".join(f"---\n{one if isinstance(one, str) else json.dumps(one)}\n" for one in documents)
+    return "".join(f"---\n{item if isinstance(item, str) else json.dumps(item)}\n" for item in documents)
 
 
-def _difference(one: dict[str, Any]) -> dict[str, Any]:
-    name = f"{one['kind']}/{one['name']}"
+def _build_diff(item: dict[str, Any]) -> dict[str, Any]:
+    name = f"{item['kind']}/{item['name']}"
     return {
         "before_header": name, "after_header": name,
-        "before": one["before"] or "", "after": one["after"] or "",
+        "before": item["before"] or "", "after": item["after"] or "",
     }  # fmt: skip
 
 

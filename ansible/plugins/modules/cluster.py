@@ -1,53 +1,53 @@
 #!/usr/bin/python
-"""A cluster has these members."""
+"""Creates a cluster or adds members to it."""
 
 from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: cluster
-short_description: Make a hasys cluster, or add members to it
+short_description: Create a hasys cluster, or add members to it
 version_added: 0.1.0
 description:
-  - Run it on one member, always the same. It keeps the authority's key, which makes new members.
-  - Other machines then need M(hasys.cluster.invite) and M(hasys.cluster.join). The role C(member) does all of it.
-  - Members that are not named stay. C(hasys leave) takes one out.
+  - Always run this module on the same member. That member holds the CA key, which is needed to add members.
+  - The other hosts then need M(hasys.cluster.invite) and M(hasys.cluster.join). The role C(member) runs all three.
+  - Members that are not listed remain in the cluster. Use C(hasys leave) to remove one.
 options:
   name:
-    description: Name of the cluster, a DNS label.
+    description: The name of the cluster. It must be a DNS label.
     type: str
     required: true
   members:
-    description: All members, this machine included.
+    description: All members, including this host.
     type: list
     elements: dict
     required: true
     suboptions:
       name:
-        description: A DNS label.
+        description: The name of the member. It must be a DNS label.
         type: str
         required: true
       addresses:
-        description: IP addresses, one for each network.
+        description: The member's IP addresses, one for each network.
         type: list
         elements: str
         required: true
       role:
-        description: A witness votes and runs nothing, an observer runs groups and does not vote.
+        description: A witness votes but runs no groups. An observer runs groups but does not vote.
         type: str
         choices: [Voter, Witness, Observer]
         default: Voter
       site:
-        description: Where it stands, if that is another site.
+        description: The member's site, if it is not at the first site.
         type: str
         default: ""
   profile:
-    description: Timings of a new cluster.
+    description: The timing profile of a new cluster.
     type: str
     choices: [default, fast, wan]
     default: default
   policy:
     description:
-      - What a new cluster of two nodes does when one does not hear the other. C(hasys docs two-nodes) explains it.
+      - The policy of a new two-node cluster for when one node cannot reach the other. See C(hasys docs two-nodes).
     type: str
     choices: [safe, arbiter, alone-allowed]
   arbiter:
@@ -55,7 +55,7 @@ options:
     type: path
 attributes:
   check_mode:
-    description: Says what it would do.
+    description: Reports the changes that the module would make.
     support: full
   diff_mode:
     description: Shows the names of the members.
@@ -64,7 +64,7 @@ author:
   - The hasys developers (@hasys)
 """
 EXAMPLES = r"""
-- name: The cluster shop has two servers and a witness
+- name: Create the cluster shop with two servers and a witness
   hasys.cluster.cluster:
     name: shop
     members:
@@ -74,7 +74,7 @@ EXAMPLES = r"""
 """
 RETURN = r"""
 added:
-  description: Names of the members that are new.
+  description: The names of the added members.
   returned: always
   type: list
   elements: str
@@ -86,11 +86,11 @@ from typing import Any
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.hasys.cluster.plugins.module_utils.command import Hasys
 
-_OPTION = {"Voter": "--node", "Witness": "--witness", "Observer": "--observer"}
-_MEMBER = {
+_ROLE_OPTIONS = {"Voter": "--node", "Witness": "--witness", "Observer": "--observer"}
+_MEMBER_SPEC = {
     "name": {"type": "str", "required": True},
     "addresses": {"type": "list", "elements": "str", "required": True},
-    "role": {"type": "str", "choices": list(_OPTION), "default": "Voter"},
+    "role": {"type": "str", "choices": list(_ROLE_OPTIONS), "default": "Voter"},
     "site": {"type": "str", "default": ""},
 }
 
@@ -99,74 +99,76 @@ def main() -> None:
     module = AnsibleModule(
         argument_spec={
             "name": {"type": "str", "required": True},
-            "members": {"type": "list", "elements": "dict", "required": True, "options": _MEMBER},
+            "members": {"type": "list", "elements": "dict", "required": True, "options": _MEMBER_SPEC},
             "profile": {"type": "str", "choices": ["default", "fast", "wan"], "default": "default"},
             "policy": {"type": "str", "choices": ["safe", "arbiter", "alone-allowed"]},
             "arbiter": {"type": "path"},
         },
         supports_check_mode=True,
     )
-    hasys, wanted = Hasys(module), module.params["members"]
-    exists = hasys.path is not None and hasys.here(module.params["name"]) is not None
-    known = _known(module, hasys) if exists else []
-    if known is None:  # before the other members of a new one have joined
+    hasys, desired = Hasys(module), module.params["members"]
+    exists = hasys.path is not None and hasys.find_local_member(module.params["name"]) is not None
+    existing = _list_members(module, hasys) if exists else []
+    if existing is None:  # The other members of a new cluster have not joined yet.
         module.exit_json(changed=False, added=[])
         return
-    added = [member for member in wanted if member["name"] not in {one["name"] for one in known}]
+    added = [member for member in desired if member["name"] not in {current["name"] for current in existing}]
     if not module.check_mode:
         if not exists:
-            hasys.run(*_init(module.params))
+            hasys.run(*_build_init_args(module.params))
         for member in added if exists else ():
-            hasys.run("--context", _home(module) + "/client", *_add(member))
-    before = [member["name"] for member in known]
+            hasys.run("--context", _get_cluster_dir(module) + "/client", *_build_add_args(member))
+    before = [member["name"] for member in existing]
     names = [member["name"] for member in added]
     module.exit_json(
-        changed=bool(added), added=names, diff={"before": _lines(before), "after": _lines([*before, *names])}
+        changed=bool(added), added=names, diff={"before": _join_lines(before), "after": _join_lines([*before, *names])}
     )
 
 
-def _home(module: AnsibleModule) -> str:
+def _get_cluster_dir(module: AnsibleModule) -> str:
     return f"/etc/hasys/{module.params['name']}"
 
 
-def _known(module: AnsibleModule, hasys: Hasys) -> list[dict[str, Any]] | None:
-    """The members of a cluster that is there; None: nobody can say, for there is no majority."""
-    status, said, why = hasys.attempt("--context", _home(module) + "/client", "member", "list", "-o", "json")
+def _list_members(module: AnsibleModule, hasys: Hasys) -> list[dict[str, Any]] | None:
+    """Return the members of the existing cluster, or None if they are unknown because there is no majority."""
+    status, output, error = hasys.try_run(
+        "--context", _get_cluster_dir(module) + "/client", "member", "list", "-o", "json"
+    )
     if status:
-        module.warn(f"nobody can say who belongs to {module.params['name']}: {why}")
+        module.warn(f"nobody can say who belongs to {module.params['name']}: {error}")
         return None
-    known: list[dict[str, Any]] = json.loads(said)["members"]
-    places = {member["name"]: member["addresses"] for member in module.params["members"]}
-    for one in known:
-        address = ",".join(places.get(one["name"], []))
+    existing: list[dict[str, Any]] = json.loads(output)["members"]
+    desired_addresses = {member["name"]: member["addresses"] for member in module.params["members"]}
+    for current in existing:
+        address = ",".join(desired_addresses.get(current["name"], []))
         if not address:
-            module.warn(f"{one['name']} is a member and was not named: 'hasys leave' there takes it out")
-        elif places[one["name"]] != one["addresses"]:
+            module.warn(f"{current['name']} is a member and was not named: 'hasys leave' there takes it out")
+        elif desired_addresses[current["name"]] != current["addresses"]:
             module.warn(
-                f"{one['name']} has other addresses in the cluster ({','.join(one['addresses'])}): "
-                f"'hasys member add {one['name']} --role {one['role']} --address {address}' changes them"
+                f"{current['name']} has other addresses in the cluster ({','.join(current['addresses'])}): "
+                f"'hasys member add {current['name']} --role {current['role']} --address {address}' changes them"
             )
-    return known
+    return existing
 
 
-def _init(params: dict[str, Any]) -> list[str]:
-    words = ["init", "--cluster", params["name"], "--profile", params["profile"]]
+def _build_init_args(params: dict[str, Any]) -> list[str]:
+    args = ["init", "--cluster", params["name"], "--profile", params["profile"]]
     for member in params["members"]:
-        words += [_OPTION[member["role"]], f"{member['name']}={','.join(member['addresses'])}"]
+        args += [_ROLE_OPTIONS[member["role"]], f"{member['name']}={','.join(member['addresses'])}"]
         if member["site"]:
-            words += ["--site", f"{member['name']}={member['site']}"]
+            args += ["--site", f"{member['name']}={member['site']}"]
     for option in ("policy", "arbiter"):
         if params[option]:
-            words += [f"--{option}", params[option]]
-    return words
+            args += [f"--{option}", params[option]]
+    return args
 
 
-def _add(member: dict[str, Any]) -> list[str]:
-    words = ["member", "add", member["name"], "--role", member["role"], "--address", ",".join(member["addresses"])]
-    return [*words, *(["--site", member["site"]] if member["site"] else [])]
+def _build_add_args(member: dict[str, Any]) -> list[str]:
+    args = ["member", "add", member["name"], "--role", member["role"], "--address", ",".join(member["addresses"])]
+    return [*args, *(["--site", member["site"]] if member["site"] else [])]
 
 
-def _lines(names: list[str]) -> str:
+def _join_lines(names: list[str]) -> str:
     return "".join(f"{name}\n" for name in names)
 
 

@@ -1,30 +1,30 @@
 #!/usr/bin/python
-"""A token for one machine."""
+"""Creates a join token for one host."""
 
 from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: invite
-short_description: A token with which a machine joins its hasys cluster
+short_description: Create a token with which a host joins its hasys cluster
 version_added: 0.1.0
 description:
-  - Run it where the cluster was made. The token is good for an hour, for one machine, once.
-  - Earlier ones of that member end.
-  - The answer is a secret. Set C(no_log) on the task.
+  - Run this module on the host where the cluster was created. The token is valid for one hour, one host and one use.
+  - Earlier tokens of the same member become invalid.
+  - The result is secret. Set C(no_log) on the task.
 options:
   name:
-    description: The member that has not joined, or whose machine lost its disk.
+    description: A member that has not joined yet, or whose host lost its disk.
     type: str
     required: true
   context:
-    description: Client settings of the cluster, as C(/etc/hasys/shop/client). Needed where there are several clusters.
+    description: The cluster's client settings, such as C(/etc/hasys/shop/client). Required with several clusters.
     type: path
 attributes:
   check_mode:
-    description: Makes no token.
+    description: Creates no token.
     support: full
   diff_mode:
-    description: There is nothing to show.
+    description: The module has no diff to show.
     support: none
 author:
   - The hasys developers (@hasys)
@@ -39,7 +39,7 @@ EXAMPLES = r"""
 """
 RETURN = r"""
 token:
-  description: For M(hasys.cluster.join). Empty in a check.
+  description: The token to pass to M(hasys.cluster.join). Empty in check mode.
   returned: success
   type: str
 """
@@ -53,7 +53,7 @@ def main() -> None:
         argument_spec={"name": {"type": "str", "required": True}, "context": CONTEXT}, supports_check_mode=True
     )
     hasys, name = Hasys(module), module.params["name"]
-    token = "" if module.check_mode else hasys.ask("invite", name)["tokens"][name]
+    token = "" if module.check_mode else hasys.run_json("invite", name)["tokens"][name]
     module.exit_json(changed=True, token=token)
 
 

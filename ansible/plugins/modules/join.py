@@ -1,41 +1,41 @@
 #!/usr/bin/python
-"""A machine is a member, and runs."""
+"""Joins the host to a cluster and starts its service."""
 
 from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: join
-short_description: This machine is a member of a hasys cluster, and its service runs
+short_description: Join this host to a hasys cluster and start its service
 version_added: 0.1.0
 description:
-  - Goes on where an earlier attempt was interrupted. A member that runs is left alone.
+  - Resumes an earlier attempt that was interrupted. A running member is not changed.
 options:
   cluster:
-    description: Name of the cluster.
+    description: The name of the cluster.
     type: str
     required: true
   token:
-    description: What M(hasys.cluster.invite) answered. Not needed where the machine is a member already.
+    description: The token from M(hasys.cluster.invite). Not needed if the host is already a member.
     type: str
 attributes:
   check_mode:
-    description: Says whether it would do something.
+    description: Reports whether the module would make a change.
     support: full
   diff_mode:
-    description: There is nothing to show.
+    description: The module has no diff to show.
     support: none
 author:
   - The hasys developers (@hasys)
 """
 EXAMPLES = r"""
-- name: This machine is a member
+- name: Join the cluster
   hasys.cluster.join:
     cluster: shop
     token: "{{ invited.token }}"
 """
 RETURN = r"""
 said:
-  description: What the command said, if it did something.
+  description: The output of the command, if it made a change.
   returned: changed
   type: str
 """
@@ -50,18 +50,18 @@ def main() -> None:
         supports_check_mode=True,
     )
     hasys, cluster, token = Hasys(module), module.params["cluster"], module.params["token"]
-    here = hasys.here(cluster) if hasys.path else None
-    if here and here["runs"]:
+    member = hasys.find_local_member(cluster) if hasys.path else None
+    if member and member["runs"]:
         module.exit_json(changed=False)
     if module.check_mode:
         module.exit_json(changed=True)
-    if here:
-        said = hasys.run("install", "--config", here["config"], "--start")
+    if member:
+        output = hasys.run("install", "--config", member["config"], "--start")
     elif token:
-        said = hasys.run("join", feed=f"{token}\n")  # no list of processes shows it
+        output = hasys.run("join", stdin=f"{token}\n")  # On stdin, the token stays out of the process list.
     else:
         module.fail_json(msg=f"this machine is no member of {cluster}: give the token of hasys.cluster.invite")
-    module.exit_json(changed=True, said=said)
+    module.exit_json(changed=True, said=output)
 
 
 if __name__ == "__main__":

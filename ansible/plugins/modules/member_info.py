@@ -1,37 +1,37 @@
 #!/usr/bin/python
-"""What a machine has of hasys."""
+"""Reports the installed hasys version and the members on the host."""
 
 from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: member_info
-short_description: Which hasys is installed here, and which member this machine is
+short_description: Get the installed hasys version and the cluster members on this host
 version_added: 0.1.0
 description:
-  - Asks no server, and changes nothing.
+  - Contacts no server and changes nothing.
 options: {}
 attributes:
   check_mode:
-    description: Does the same.
+    description: Behaves the same in check mode.
     support: full
   diff_mode:
-    description: There is nothing to show.
+    description: The module has no diff to show.
     support: none
 author:
   - The hasys developers (@hasys)
 """
 EXAMPLES = r"""
-- name: Look what is here
+- name: Get the hasys version and the members on this host
   hasys.cluster.member_info:
-  register: here
+  register: info
 """
 RETURN = r"""
 version:
-  description: The installed version; empty when there is none.
+  description: The installed version. Empty if hasys is not installed.
   returned: always
   type: str
 members:
-  description: For each cluster of this machine its C(name) there, C(cluster), C(config) and whether it C(runs).
+  description: One entry for each cluster of this host, with C(name), C(cluster), C(config) and whether it C(runs).
   returned: always
   type: list
   elements: dict
@@ -47,7 +47,7 @@ def main() -> None:
         module.exit_json(changed=False, version="", members=[])
     hasys = Hasys(module)
     version = hasys.run("--version").split()[-1]
-    module.exit_json(changed=False, version=version, members=hasys.ask("member", "here")["members"])
+    module.exit_json(changed=False, version=version, members=hasys.run_json("member", "here")["members"])
 
 
 if __name__ == "__main__":

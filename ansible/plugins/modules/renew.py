@@ -1,34 +1,34 @@
 #!/usr/bin/python
-"""The installed version runs."""
+"""Replaces running hasys processes with the installed version."""
 
 from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: renew
-short_description: The processes of hasys here are those of the installed version
+short_description: Replace the hasys processes on this host with the installed version
 version_added: 0.1.0
 description:
-  - Replaces those that are older, one after the other, each when all members are ready and groups redundant.
-  - What groups run goes on.
-  - Packages do the same when they are installed. This goes on where that could not.
+  - Replaces outdated processes one at a time, each once all members are ready and all groups are redundant.
+  - The resources of groups keep running.
+  - The packages do the same during installation. This module finishes the work if they could not.
 options: {}
 attributes:
   check_mode:
-    description: Says whether something would be replaced.
+    description: Reports whether any process would be replaced.
     support: full
   diff_mode:
-    description: There is nothing to show.
+    description: The module has no diff to show.
     support: none
 author:
   - The hasys developers (@hasys)
 """
 EXAMPLES = r"""
-- name: What runs is what is installed
+- name: Run the installed version
   hasys.cluster.renew:
 """
 RETURN = r"""
 replaced:
-  description: By member, the processes that were older.
+  description: The outdated processes of each member.
   returned: success
   type: dict
 """
@@ -42,7 +42,7 @@ def main() -> None:
     hasys = Hasys(module)
     if hasys.path is None:
         module.exit_json(changed=False, replaced={})
-    replaced = hasys.ask("renew", "--needed", *(["--dry-run"] if module.check_mode else []))["replaced"]
+    replaced = hasys.run_json("renew", "--needed", *(["--dry-run"] if module.check_mode else []))["replaced"]
     module.exit_json(changed=any(replaced.values()), replaced=replaced)
 
 

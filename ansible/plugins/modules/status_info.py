@@ -1,52 +1,52 @@
 #!/usr/bin/python
-"""What a cluster does."""
+"""Reports the status of a cluster, and can wait until the cluster is redundant."""
 
 from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: status_info
-short_description: What a hasys cluster does now, or when it could lose a node
+short_description: Get the status of a hasys cluster, or wait until it can tolerate the loss of a node
 version_added: 0.1.0
 description:
-  - Changes nothing. With O(wait) it returns when every member is ready and every group redundant.
-  - So it stands before and after whatever takes a machine away.
+  - Changes nothing. With O(wait), the module returns once every member is ready and every group is redundant.
+  - Use it before and after any task that takes a host out of service.
 options:
   wait:
-    description: Wait for it, and fail when it does not come true in time.
+    description: Wait until the cluster is ready and redundant, and fail if the timeout expires first.
     type: bool
     default: false
   timeout:
-    description: Seconds to wait.
+    description: The number of seconds to wait.
     type: int
     default: 120
   groups:
-    description: Only these must be redundant. By default all that can run on several nodes, and were not stopped.
+    description: The groups that must be redundant. Defaults to all that have several nodes and were not stopped.
     type: list
     elements: str
   context:
-    description: Client settings of the cluster, as C(/etc/hasys/shop/client). Needed where there are several clusters.
+    description: The cluster's client settings, such as C(/etc/hasys/shop/client). Required with several clusters.
     type: path
 attributes:
   check_mode:
-    description: Does the same, but waits for nothing.
+    description: Returns the status without waiting.
     support: full
   diff_mode:
-    description: There is nothing to show.
+    description: The module has no diff to show.
     support: none
 author:
   - The hasys developers (@hasys)
 """
 EXAMPLES = r"""
-- name: The cluster could lose this machine
+- name: Wait until the cluster can tolerate the loss of this host
   hasys.cluster.status_info:
     wait: true
 
-- name: Restart it, which hands its groups over first
+- name: Reboot the host, which hands its groups over first
   ansible.builtin.reboot:
 """
 RETURN = r"""
 status:
-  description: What C(hasys status -o json) prints. C(hasys docs reference/json) explains the fields.
+  description: The output of C(hasys status -o json). C(hasys docs reference/json) explains the fields.
   returned: success
   type: dict
 """
@@ -58,8 +58,8 @@ from typing import Any
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.hasys.cluster.plugins.module_utils.command import CONTEXT, Hasys
 
-_LOOK = 1.0
-"""Seconds between two looks."""
+_POLL_SECONDS = 1.0
+"""The time between two status requests."""
 
 
 def main() -> None:
@@ -73,34 +73,35 @@ def main() -> None:
         supports_check_mode=True,
     )
     hasys, params = Hasys(module), module.params
-    if hasys.missing:
+    if hasys.is_cluster_missing:
         module.exit_json(changed=False, status={})
     if not params["wait"] or module.check_mode:
-        module.exit_json(changed=False, status=hasys.ask("status"))
-    end = time.monotonic() + params["timeout"]
+        module.exit_json(changed=False, status=hasys.run_json("status"))
+    deadline = time.monotonic() + params["timeout"]
     while True:
-        failed, said, why = hasys.attempt("status", "-o", "json")
-        status = {} if failed else json.loads(said)
-        why = why if failed else "; ".join(in_the_way(status, params["groups"]))
-        if not why:
+        failed, output, reason = hasys.try_run("status", "-o", "json")
+        status = {} if failed else json.loads(output)
+        reason = reason if failed else "; ".join(find_obstacles(status, params["groups"]))
+        if not reason:
             module.exit_json(changed=False, status=status)
-        if time.monotonic() >= end:
-            module.fail_json(msg=f"after {params['timeout']} s: {why}", status=status)
-        time.sleep(_LOOK)
+        if time.monotonic() >= deadline:
+            module.fail_json(msg=f"after {params['timeout']} s: {reason}", status=status)
+        time.sleep(_POLL_SECONDS)
 
 
-def in_the_way(status: dict[str, Any], groups: list[str] | None) -> list[str]:
-    """Why the cluster should lose no machine now."""
+def find_obstacles(status: dict[str, Any], groups: list[str] | None) -> list[str]:
+    """Return the reasons why the cluster cannot tolerate the loss of a host now."""
     if not status["cluster"]["quorum"]:
         return ["no majority"]
-    absent = [f"{node['name']} is {node['state']}" for node in status["nodes"] if node["state"] != "Ready"]
-    known = {group["name"]: group for group in status["groups"]}
+    problems = [f"{node['name']} is {node['state']}" for node in status["nodes"] if node["state"] != "Ready"]
+    by_name = {group["name"]: group for group in status["groups"]}
     if groups is None:
-        groups = [name for name, group in known.items() if not group.get("stopped") and len(group["nodes"]) > 1]
-    absent += [f"{name} is no group" for name in groups if name not in known]
-    alone = [known[name] for name in groups if name in known and not known[name]["redundant"]]
-    return absent + [
-        f"{one['name']} is not redundant: {one['alone'] or one['reason'] or one['phase']}" for one in alone
+        groups = [name for name, group in by_name.items() if not group.get("stopped") and len(group["nodes"]) > 1]
+    problems += [f"{name} is no group" for name in groups if name not in by_name]
+    not_redundant = [by_name[name] for name in groups if name in by_name and not by_name[name]["redundant"]]
+    return problems + [
+        f"{group['name']} is not redundant: {group['alone'] or group['reason'] or group['phase']}"
+        for group in not_redundant
     ]
 
 

@@ -1,4 +1,4 @@
-/** What people ask a cluster. Any of its servers answers; every other call of the API goes through `call`. */
+/** The common calls to a cluster, which any of its servers can handle. Use `call` for the rest of the API. */
 
 import { randomBytes } from 'node:crypto'
 import type { MessageInitShape } from '@bufbuild/protobuf'
@@ -22,7 +22,7 @@ import type {
   OperationSpecSchema,
 } from './generated/hasys/v1/objects_pb.js'
 import { type CallOptions, Servers } from './servers.js'
-import { Merger } from './watching.js'
+import { WatchMerger } from './watching.js'
 
 export class Client extends Servers {
   constructor(context: Context) {
@@ -33,7 +33,7 @@ export class Client extends Servers {
     this.close()
   }
 
-  /** All objects or none. Throws `Invalid` with the faults. */
+  /** Store all objects or none. Throws `Invalid` with the faults if the input is invalid. */
   apply(
     objects: MessageInitShape<typeof ObjectSchema>[],
     { dryRun = false, prune = false, ...options }: CallOptions & { dryRun?: boolean; prune?: boolean } = {},
@@ -41,12 +41,12 @@ export class Client extends Servers {
     return this.call(Resources.method.apply, { objects, dryRun, prune }, { ...options, changes: !dryRun })
   }
 
-  /** One object: `{ kind: "VirtualIP", group: "web", name: "ip" }`. Throws `NotFound`. */
+  /** Return one object, such as `{ kind: "VirtualIP", group: "web", name: "ip" }`. Throws `NotFound`. */
   get(key: MessageInitShape<typeof KeySchema>, options?: CallOptions): Promise<Object$> {
     return this.call(Resources.method.get, { key }, options)
   }
 
-  /** Objects of a kind (empty: all) about a group (empty: all). */
+  /** List the objects of a kind in a group. An empty kind or group selects all. */
   list(
     request: MessageInitShape<typeof ListRequestSchema> = {},
     options?: CallOptions,
@@ -58,7 +58,10 @@ export class Client extends Servers {
     await this.call(Resources.method.delete, { key }, { ...options, changes: true })
   }
 
-  /** Asks for a switchover, a failover, ...; done at most once however often the connection breaks. */
+  /**
+   * Request an operation such as a switchover or a failover. The operation is created at most once, however
+   * often the connection breaks.
+   */
   createOperation(
     spec: MessageInitShape<typeof OperationSpecSchema>,
     options?: CallOptions,
@@ -67,45 +70,48 @@ export class Client extends Servers {
     return this.call(Operations.method.create, request, { ...options, changes: true })
   }
 
-  /** What `hasys status` shows. */
+  /** Return the status that `hasys status` shows. */
   status(group = '', options?: CallOptions): Promise<StatusResponse> {
     return this.call(Status.method.get, { group }, options)
   }
 
-  /** The status now, after each change, and each second; goes on at another server when one is lost. */
+  /**
+   * Yield the current status, then again after each change and once a second. If a server is lost, the stream
+   * continues on another one.
+   */
   watchStatus(group = '', options?: CallOptions): AsyncGenerator<StatusResponse> {
     return this.follow(Status.method.watch, () => ({ group }), options)
   }
 
   /**
-   * What there is as ADDED, SYNCED, then each change, without gaps and repetitions however often the connection breaks.
-   * With `events.after` it begins with the events after that one.
+   * Yield the existing objects as ADDED, then SYNCED, then each change. The stream has no gaps or duplicates,
+   * however often the connection breaks. With `events.after`, it starts with the events after that one.
    */
   async *watch(
     { kinds = [], group = '', labels = {}, events }: Watched = {},
     options?: CallOptions,
   ): AsyncGenerator<WatchResponse> {
-    const merger = new Merger()
+    const merger = new WatchMerger()
     const request = () => {
-      if (!merger.version) merger.beginAgain()
+      if (!merger.version) merger.startRelist()
       const after = merger.cursor || events?.after || ''
       return { kinds, group, labels, events: { ...events, after }, from: merger.version }
     }
-    for await (const answer of this.follow(Resources.method.watch, request, {
+    for await (const response of this.follow(Resources.method.watch, request, {
       ...options,
-      relist: () => merger.beginAgain(),
+      relist: () => merger.startRelist(),
     })) {
-      const merged = merger.merge(answer)
+      const merged = merger.merge(response)
       if (merged.changes.length || merged.missedEvents) yield merged
     }
   }
 }
 
 export interface Watched {
-  /** As in manifests: `["Group", "Event"]`; none: all. */
+  /** Kinds as written in manifests: `["Group", "Event"]`. If empty, all kinds are watched. */
   kinds?: string[]
   group?: string
-  /** Only objects that have all of them. */
+  /** Watch only the objects that have all of these labels. */
   labels?: { [key: string]: string }
   events?: MessageInitShape<typeof EventFilterSchema> & { after?: string }
 }

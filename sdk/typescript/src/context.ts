@@ -1,4 +1,4 @@
-/** Where the servers are and who we are: the client.yaml that `hasys init` wrote. */
+/** The server addresses and client credentials from the client.yaml that `hasys init` wrote. */
 
 import { readFile, stat } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
@@ -7,31 +7,31 @@ import { Refused } from './errors.js'
 
 export interface Context {
   readonly cluster: string
-  /** `IP:PORT`, `[IPv6]:PORT`; the first is tried first. */
+  /** `IP:PORT` or `[IPv6]:PORT`. The first server is tried first. */
   readonly servers: readonly string[]
-  /** PEM texts. */
+  /** This field and the next two hold PEM text. */
   readonly ca: string
   readonly certificate: string
   readonly key: string
 }
 
-/** Reads a client.yaml, or the one in a folder; without a path the one that $HASYS_CONTEXT names. */
+/** Read a client.yaml. The path names the file or its directory, and defaults to $HASYS_CONTEXT. */
 export async function loadContext(path = process.env.HASYS_CONTEXT ?? ''): Promise<Context> {
   if (!path) throw new Refused('say which cluster: set HASYS_CONTEXT to its client.yaml')
-  const file = (await isFolder(path)) ? join(path, 'client.yaml') : path
+  const file = (await isDirectory(path)) ? join(path, 'client.yaml') : path
   const text = await read(file, "give the client.yaml that 'hasys init' wrote")
-  let said: unknown
+  let config: unknown
   try {
-    said = parse(text)
+    config = parse(text)
   } catch {
     throw new Refused(`${file}: not YAML: give the client.yaml that 'hasys init' wrote`)
   }
-  const { cluster, servers, tls } = Object(said) as Record<string, unknown>
-  if (!Array.isArray(servers) || !servers.length || !servers.every((one) => typeof one === 'string'))
+  const { cluster, servers, tls } = Object(config) as Record<string, unknown>
+  if (!Array.isArray(servers) || !servers.length || !servers.every((server) => typeof server === 'string'))
     throw new Refused(`${file}: servers: expected a list of IP:PORT`)
   const names = Object(tls) as Record<string, unknown>
-  const pem = (field: string, usual: string) => {
-    const name = names[field] ?? usual
+  const pem = (field: string, defaultName: string) => {
+    const name = names[field] ?? defaultName
     if (typeof name !== 'string' || !name)
       throw new Refused(`${file}: tls.${field}: expected the name of a file`)
     return read(resolve(dirname(resolve(file)), name), `it is tls.${field} of ${file}`)
@@ -45,17 +45,17 @@ export async function loadContext(path = process.env.HASYS_CONTEXT ?? ''): Promi
   }
 }
 
-async function isFolder(path: string): Promise<boolean> {
+async function isDirectory(path: string): Promise<boolean> {
   return stat(path).then(
-    (found) => found.isDirectory(),
+    (stats) => stats.isDirectory(),
     () => false,
   )
 }
 
-async function read(file: string, mend: string): Promise<string> {
+async function read(file: string, hint: string): Promise<string> {
   try {
     return (await readFile(file, 'utf8')).replace(/^\uFEFF/, '')
   } catch (e) {
-    throw new Refused(`${file}: ${(e as NodeJS.ErrnoException).code}: ${mend}`)
+    throw new Refused(`${file}: ${(e as NodeJS.ErrnoException).code}: ${hint}`)
   }
 }

@@ -1,28 +1,28 @@
-/** What a caller may do about a failure: try again, mend the input, or give up. */
+/** Errors, classified by what the caller can do: retry, fix the input, or give up. */
 
 import { fromBinary } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
 import { type Fault, FaultsSchema } from './generated/hasys/v1/api_pb.js'
 
-/** Base; its text is one clear line: what, where, how to mend. */
+/** The base class. Its message says in one line what failed, where, and how to fix it. */
 export class HasysError extends Error {
   constructor(message: string) {
     super(message)
     this.name = new.target.name
   }
 }
-/** The request is wrong or unsafe as it stands; nothing changed. Mend it, do not repeat it. */
+/** The request is invalid or unsafe, and nothing changed. Fix it instead of retrying. */
 export class Refused extends HasysError {}
-/** The object changed since it was read: read again, then decide again. */
+/** The object changed since it was read. Read it again before deciding. */
 export class Conflict extends Refused {}
 export class NotFound extends Refused {}
-/** The caller may not do this. */
+/** The caller lacks permission. */
 export class Denied extends Refused {}
-/** Over a limit: the text says which. */
+/** The request exceeds the limit that the message names. */
 export class TooLarge extends Refused {}
-/** The watch cannot go on from that version: list again. */
+/** The watch cannot resume from the requested version. List the objects again. */
 export class Relist extends Refused {}
-/** The input is wrong: `faults` says where. */
+/** The input is invalid. `faults` lists the fields. */
 export class Invalid extends Refused {
   constructor(
     message: string,
@@ -31,13 +31,13 @@ export class Invalid extends Refused {
     super(message)
   }
 }
-/** No leader, or no server reached: nothing changed; the same call may succeed later. */
+/** There is no leader, or no server was reached. Nothing changed, and the same call may succeed later. */
 export class Unavailable extends HasysError {}
-/** For some seconds there has been no leader, so a majority is missing. Waiting does not help. */
+/** There has been no leader for several seconds, so a majority is missing. Waiting does not help. */
 export class NoMajority extends Unavailable {}
-/** The answer was lost: the change may or may not have happened. Read before repeating. */
+/** The response was lost, so the change may or may not have been applied. Read the state before retrying. */
 export class Unknown extends HasysError {}
-/** The deadline passed; the request may still be done. */
+/** The deadline passed. The request may still be applied. */
 export class TimedOut extends Unknown {}
 
 const REFUSALS = new Map<Code, typeof Refused>([
@@ -51,13 +51,16 @@ const REFUSALS = new Map<Code, typeof Refused>([
   [Code.AlreadyExists, Refused],
 ])
 
-/** What a failed call stands for. A broken connection is `Unknown`: the request may have been done. */
+/**
+ * Convert the error of a failed call. A broken connection is `Unknown`, because the request may have been
+ * applied.
+ */
 export function fromStatus(reason: unknown): HasysError {
   if (reason instanceof HasysError) return reason
   const error = ConnectError.from(reason)
   const text = error.rawMessage || 'no reason given'
   if (error.code === Code.DeadlineExceeded) return new TimedOut(text)
-  if (!error.metadata.has('grpc-status')) return new Unknown(text) // not the server's words
+  if (!error.metadata.has('grpc-status')) return new Unknown(text) // The server did not send this error.
   if (error.code === Code.InvalidArgument) return new Invalid(text, faults(error))
   if (error.code === Code.Unimplemented)
     return new Refused('this server runs a version that does not know it: finish the upgrade first')
@@ -74,6 +77,6 @@ function faults(error: ConnectError): readonly Fault[] {
   try {
     return fromBinary(FaultsSchema, Buffer.from(data, 'base64')).faults
   } catch {
-    return [] // the refusal itself says enough
+    return [] // The refusal's message is sufficient.
   }
 }

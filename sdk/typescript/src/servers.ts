@@ -1,4 +1,4 @@
-/** Finds a server that answers, prefers the leader, and repeats what may be repeated. */
+/** Selects a responsive server, prefers the leader, and retries the calls that are safe to retry. */
 
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -24,29 +24,29 @@ import {
   Unknown,
 } from './errors.js'
 
-/** Milliseconds for one call, all attempts together, unless the caller says otherwise. */
+/** The default timeout of one call in milliseconds, including all retries. */
 export const TIMEOUT = 5_000
-/** That one server may take to connect before it counts as down. */
-const CONNECT = 1_000
-/** After which the next server is tried beside one that has not answered. */
-const STAGGER = 150
-/** During which a server that failed is asked after all others: it may be cut off while another one is not. */
-const SHUN = 2_000
-/** During which others are asked when a server says that there is no majority: it may only be cut off itself. */
-const ELSEWHERE = 1_200
-const [PAUSE, LONGEST_PAUSE] = [20, 200]
-/** With these a frozen server is noticed in about a second. */
-const PINGS = { pingIntervalMs: 500, pingTimeoutMs: 600, idleConnectionTimeoutMs: 10_000 }
+/** A server that takes longer to connect counts as down. */
+const CONNECT_TIMEOUT_MS = 1_000
+/** After this delay, the next server is tried in parallel with one that has not responded. */
+const STAGGER_MS = 150
+/** A server that failed is tried last for this long, because it may be partitioned while others are not. */
+const AVOID_MS = 2_000
+/** Other servers are tried for this long if one reports no majority, because only that one may be cut off. */
+const NO_MAJORITY_RETRY_MS = 1_200
+const [INITIAL_BACKOFF_MS, MAX_BACKOFF_MS] = [20, 200]
+/** These settings detect a frozen server in about a second. */
+const PING_OPTIONS = { pingIntervalMs: 500, pingTimeoutMs: 600, idleConnectionTimeoutMs: 10_000 }
 
 interface Server {
   readonly target: string
   readonly session: Http2SessionManager
   readonly transport: Transport
-  shunned: number
+  avoidUntil: number
 }
 
 export interface CallOptions {
-  /** Milliseconds until the caller gives up. */
+  /** The timeout in milliseconds. */
   timeout?: number
   signal?: AbortSignal
 }
@@ -57,7 +57,7 @@ export class Servers {
   #closed = new AbortController()
 
   constructor(context: Context) {
-    this.#servers = context.servers.map((target) => connection(target, context))
+    this.#servers = context.servers.map((target) => createServer(target, context))
     const [first] = this.#servers
     if (!first) throw new Refused('the context names no server')
     this.#preferred = first
@@ -69,8 +69,8 @@ export class Servers {
   }
 
   /**
-   * One call, repeated until its time is over while servers are unavailable. One that `changes` something has a number,
-   * by which servers know that they have done it already.
+   * Make one call, and retry it until the timeout while servers are unavailable. A call with `changes`
+   * carries a request ID, so that servers can detect a repetition.
    */
   async call<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
@@ -78,73 +78,82 @@ export class Servers {
     { timeout = TIMEOUT, signal, changes = false }: CallOptions & { changes?: boolean } = {},
   ): Promise<MessageShape<O>> {
     const headers = changes ? { 'hasys-request': randomBytes(12).toString('hex') } : undefined
-    const begun = performance.now()
-    const left = () => begun + timeout - performance.now()
-    const pauses = new Pauses()
-    let last: HasysError | undefined
-    let lost = false
-    while (left() > 0) {
+    const started = performance.now()
+    const remaining = () => started + timeout - performance.now()
+    const backoff = new Backoff()
+    let lastError: HasysError | undefined
+    let responseLost = false
+    while (remaining() > 0) {
       let server: Server | undefined
       try {
-        server = await this.#find()
-        const answer = await server.transport.unary(
+        server = await this.#pickServer()
+        const response = await server.transport.unary(
           method,
-          this.#until(signal),
-          Math.max(1, Math.ceil(left())),
+          this.#withCloseSignal(signal),
+          Math.max(1, Math.ceil(remaining())),
           headers,
           request,
         )
-        this.#follow(answer.trailer.get('hasys-leader'))
-        return answer.message
+        this.#preferLeader(response.trailer.get('hasys-leader'))
+        return response.message
       } catch (e) {
         signal?.throwIfAborted()
         const error = fromStatus(e)
-        if (server) server.shunned = performance.now() + SHUN
+        if (server) server.avoidUntil = performance.now() + AVOID_MS
         if (error instanceof TimedOut)
           throw new TimedOut(`no answer within ${timeout / 1000} s; the request may still be done`)
         if (error instanceof Refused) {
-          if (lost && changes && !(error instanceof NotFound))
+          if (responseLost && changes && !(error instanceof NotFound))
             throw new TimedOut(
               `an earlier attempt may have been done: its answer was lost; sent again: ${error.message}`,
             )
           throw error
         }
         if (this.#closed.signal.aborted) throw error
-        lost ||= error instanceof Unknown
-        last = error
-        if (error instanceof NoMajority && performance.now() - begun >= ELSEWHERE) break
+        responseLost ||= error instanceof Unknown
+        lastError = error
+        if (error instanceof NoMajority && performance.now() - started >= NO_MAJORITY_RETRY_MS) break
       }
-      await pauses.next(left(), signal)
+      await backoff.wait(remaining(), signal)
     }
-    if (lost)
+    if (responseLost)
       throw new TimedOut(
-        `no answer within ${timeout / 1000} s; the request may have been done: ${last?.message}`,
+        `no answer within ${timeout / 1000} s; the request may have been done: ${lastError?.message}`,
       )
-    throw last ?? new TimedOut(`no server answered within ${timeout / 1000} s`)
+    throw lastError ?? new TimedOut(`no server answered within ${timeout / 1000} s`)
   }
 
-  /** The answers of a stream without an end, asked for anew whenever it breaks. `relist`: the next request asks for all. */
+  /**
+   * Yield the responses of an endless stream, and reopen the stream whenever it breaks. The `relist` callback
+   * must make the next request start with a full list.
+   */
   async *follow<I extends DescMessage, O extends DescMessage>(
     method: DescMethodStreaming<I, O>,
     request: () => MessageInitShape<I>,
     { signal, timeout = TIMEOUT, relist = () => {} }: CallOptions & { relist?: () => void } = {},
   ): AsyncGenerator<MessageShape<O>> {
-    const patience = performance.now() + timeout
-    const pauses = new Pauses()
-    let answered = false
+    const deadline = performance.now() + timeout
+    const backoff = new Backoff()
+    let everReceived = false
     for (;;) {
       let server: Server | undefined
-      let alive = false
+      let received = false
       try {
-        server = await this.#find()
-        const asked = (async function* () {
+        server = await this.#pickServer()
+        const requests = (async function* () {
           yield request()
         })()
-        const stream = await server.transport.stream(method, this.#until(signal), undefined, undefined, asked)
-        for await (const answer of stream.message) {
-          answered = alive = true
-          pauses.begin()
-          yield answer
+        const stream = await server.transport.stream(
+          method,
+          this.#withCloseSignal(signal),
+          undefined,
+          undefined,
+          requests,
+        )
+        for await (const response of stream.message) {
+          everReceived = received = true
+          backoff.reset()
+          yield response
         }
       } catch (e) {
         signal?.throwIfAborted()
@@ -154,43 +163,44 @@ export class Servers {
           continue
         }
         if (error instanceof Refused || this.#closed.signal.aborted) throw error
-        if (server && !alive) server.shunned = performance.now() + SHUN
-        if (!answered && performance.now() >= patience) throw error
+        if (server && !received) server.avoidUntil = performance.now() + AVOID_MS
+        if (!everReceived && performance.now() >= deadline) throw error
       }
-      await pauses.next(Infinity, signal)
+      await backoff.wait(Infinity, signal)
     }
   }
 
-  #until(signal?: AbortSignal): AbortSignal {
+  #withCloseSignal(signal?: AbortSignal): AbortSignal {
     return signal ? AbortSignal.any([signal, this.#closed.signal]) : this.#closed.signal
   }
 
-  #follow(leader: string | null): void {
+  #preferLeader(leader: string | null): void {
     const targets = leader?.split(',') ?? []
     this.#preferred = this.#servers.find((server) => targets.includes(server.target)) ?? this.#preferred
   }
 
-  /** The preferred server if it is connected; else whichever connects first, begun one after the other. */
-  async #find(): Promise<Server> {
+  /** Return the preferred server if it is connected, or else the first of staggered attempts to connect. */
+  async #pickServer(): Promise<Server> {
     const now = performance.now()
-    const turn = (server: Server) => Math.max(server.shunned, now) + (server === this.#preferred ? 0 : 1e-3)
-    const order = [...this.#servers].sort((a, b) => turn(a) - turn(b))
-    const [first] = order
+    const rank = (server: Server) =>
+      Math.max(server.avoidUntil, now) + (server === this.#preferred ? 0 : 1e-3)
+    const ranked = [...this.#servers].sort((a, b) => rank(a) - rank(b))
+    const [first] = ranked
     if (first && ['open', 'idle'].includes(first.session.state())) return first
     const stop = new AbortController()
-    const tries = order.map(async (server, place) => {
-      await sleep(place * STAGGER, undefined, { signal: stop.signal, ref: true })
+    const attempts = ranked.map(async (server, index) => {
+      await sleep(index * STAGGER_MS, undefined, { signal: stop.signal, ref: true })
       const state = await Promise.race([
         server.session.connect(),
-        sleep(CONNECT, 'slow' as const, { signal: stop.signal }),
+        sleep(CONNECT_TIMEOUT_MS, 'slow' as const, { signal: stop.signal }),
       ])
       if (state === 'open' || state === 'idle') return server
       throw new Unavailable(server.target)
     })
     try {
-      const found = await Promise.any(tries)
-      this.#preferred = found
-      return found
+      const winner = await Promise.any(attempts)
+      this.#preferred = winner
+      return winner
     } catch {
       throw new Unavailable(
         `no server reached: tried ${this.#servers.map((server) => server.target).join(', ')}`,
@@ -201,24 +211,29 @@ export class Servers {
   }
 }
 
-/** Growing pauses, each a random part of its length, so that clients do not come back in step. */
-class Pauses {
-  #next = PAUSE
+/** Exponential backoff with jitter, so that clients do not retry in lockstep. */
+class Backoff {
+  #delay = INITIAL_BACKOFF_MS
 
-  begin(): void {
-    this.#next = PAUSE
+  reset(): void {
+    this.#delay = INITIAL_BACKOFF_MS
   }
 
-  async next(atMost: number, signal?: AbortSignal): Promise<void> {
-    const length = this.#next * (0.5 + Math.random() / 2)
-    this.#next = Math.min(2 * this.#next, LONGEST_PAUSE)
-    await sleep(Math.max(0, Math.min(length, atMost)), undefined, { signal })
+  async wait(limit: number, signal?: AbortSignal): Promise<void> {
+    const length = this.#delay * (0.5 + Math.random() / 2)
+    this.#delay = Math.min(2 * this.#delay, MAX_BACKOFF_MS)
+    await sleep(Math.max(0, Math.min(length, limit)), undefined, { signal })
   }
 }
 
-function connection(target: string, context: Context): Server {
+function createServer(target: string, context: Context): Server {
   const baseUrl = `https://${target}`
   const tls = { ca: context.ca, cert: context.certificate, key: context.key }
-  const session = new Http2SessionManager(baseUrl, PINGS, tls)
-  return { target, session, transport: createGrpcTransport({ baseUrl, sessionManager: session }), shunned: 0 }
+  const session = new Http2SessionManager(baseUrl, PING_OPTIONS, tls)
+  return {
+    target,
+    session,
+    transport: createGrpcTransport({ baseUrl, sessionManager: session }),
+    avoidUntil: 0,
+  }
 }

@@ -1,4 +1,4 @@
-/** Joins the pieces of a watch that was interrupted into one stream without gaps and without repetitions. */
+/** Merges the parts of an interrupted watch into one stream without gaps or duplicates. */
 
 import { create } from '@bufbuild/protobuf'
 import {
@@ -11,44 +11,45 @@ import {
 import type { Metadata, Object$ } from './generated/hasys/v1/objects_pb.js'
 
 /**
- * Remembers what its consumer knows. After `beginAgain` the next answers are a fresh list: only what differs is let
- * through, and what is missing from it is DELETED before SYNCED.
+ * Tracks the objects that the consumer has seen. After `startRelist`, the following responses are a full
+ * list. Only the differences are passed on, and objects missing from the list are reported as DELETED before
+ * SYNCED.
  */
-export class Merger {
-  /** Resume from here; 0 while a list is incomplete. */
+export class WatchMerger {
+  /** The version to resume from. It is 0 while a list is incomplete. */
   version = 0n
-  /** The last event that the consumer knows; empty: none. */
+  /** The last event that the consumer has seen, or empty if there is none. */
   cursor = ''
   readonly #known = new Map<string, Object$>()
   #unseen = new Set<string>()
   #lastEvent: readonly [bigint, bigint] = [0n, 0n]
   #listing = true
 
-  beginAgain(): void {
+  startRelist(): void {
     this.#listing = true
     this.#unseen = new Set(this.#known.keys())
     this.version = 0n
   }
 
-  merge(answer: WatchResponse): WatchResponse {
+  merge(response: WatchResponse): WatchResponse {
     const merged = create(WatchResponseSchema, {
-      resourceVersion: answer.resourceVersion,
-      missedEvents: answer.missedEvents,
+      resourceVersion: response.resourceVersion,
+      missedEvents: response.missedEvents,
     })
-    for (const change of answer.changes) {
+    for (const change of response.changes) {
       if (change.type === Type.SYNCED) {
         for (const key of [...this.#unseen].sort()) merged.changes.push(this.#forget(key))
         this.#unseen.clear()
         this.#listing = false
         merged.changes.push(change)
       } else if (change.type === Type.PROGRESS) this.#listing = false
-      else merged.changes.push(...this.#one(change))
+      else merged.changes.push(...this.#mergeChange(change))
     }
-    if (!this.#listing) this.version = answer.resourceVersion
+    if (!this.#listing) this.version = response.resourceVersion
     return merged
   }
 
-  *#one(change: Change): Generator<Change> {
+  *#mergeChange(change: Change): Generator<Change> {
     const metadata = change.object?.kind.value?.metadata
     if (!change.object || !metadata) return
     if (change.object.kind.case === 'event') {
@@ -63,7 +64,7 @@ export class Merger {
       return
     }
     if (known && known.uid !== metadata.uid) {
-      yield this.#forget(key) // deleted and created again while we were away
+      yield this.#forget(key) // The object was deleted and recreated during the interruption.
       known = undefined
     }
     if (known && known.resourceVersion >= metadata.resourceVersion) return
@@ -71,13 +72,13 @@ export class Merger {
     yield create(ChangeSchema, { type: known ? Type.MODIFIED : Type.ADDED, object: change.object })
   }
 
-  /** The version comes first: after a restore from a backup the numbers begin again, the versions do not. */
+  /** Compare versions first, because a restore from a backup restarts event numbers but not versions. */
   #isNewEvent({ name, resourceVersion }: Metadata): boolean {
     const [version, number] = this.#lastEvent
-    const its = BigInt(name.slice(1))
-    if (resourceVersion < version || (resourceVersion === version && its <= number)) return false
-    this.#lastEvent = [resourceVersion, its]
-    this.cursor = `e${its}@${resourceVersion}`
+    const eventNumber = BigInt(name.slice(1))
+    if (resourceVersion < version || (resourceVersion === version && eventNumber <= number)) return false
+    this.#lastEvent = [resourceVersion, eventNumber]
+    this.cursor = `e${eventNumber}@${resourceVersion}`
     return true
   }
 

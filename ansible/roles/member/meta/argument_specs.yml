@@ -1,49 +1,49 @@
 ---
 argument_specs:
   main:
-    short_description: A machine has hasys and is a member of the cluster
+    short_description: Install hasys on a host and make the host a member of the cluster
     description:
-      - Makes the cluster where there is none. Adds hosts that are new in the inventory, starts what does not run, and leaves all else alone.
-      - It never replaces an installed version. The playbook C(hasys.cluster.upgrade) does, node by node.
+      - Creates the cluster if it does not exist, adds hosts that are new in the inventory, and starts stopped members. It changes nothing else.
+      - The role never replaces an installed version. Use the playbook C(hasys.cluster.upgrade) for a rolling upgrade.
     author:
       - The hasys developers
     options:
       hasys_cluster:
-        description: Name of the cluster, a DNS label.
+        description: The name of the cluster. It must be a DNS label.
         type: str
         required: true
       hasys_package:
-        description: The C(.deb) or C(.rpm) on your computer, or the name of a package in a repository of yours. Empty, hasys must be installed.
+        description: A C(.deb) or C(.rpm) file on the control node, or the name of a package in your repository. If empty, hasys must already be installed.
         type: str
         default: ""
       hasys_group:
-        description: The group of the inventory with all members.
+        description: The inventory group that contains all members.
         type: str
         default: hasys
       hasys_first:
-        description: The host that keeps the authority's key. By default the first of the group. It must be a server.
+        description: The host that holds the CA key. It must be a server. Defaults to the first host of the group.
         type: str
       hasys_addresses:
-        description: Of a host, its IP addresses, one for each network. By default C(ansible_host).
+        description: The host's IP addresses, one for each network. Defaults to C(ansible_host).
         type: list
         elements: str
       hasys_role:
-        description: Of a host, C(Voter) (the default), C(Witness) or C(Observer).
+        description: The host's role in the cluster. Defaults to C(Voter).
         type: str
         choices: [Voter, Witness, Observer]
       hasys_name:
-        description: Of a host, its name in the cluster. By default that of the inventory up to the first dot.
+        description: The host's name in the cluster. Defaults to its inventory name up to the first dot.
         type: str
       hasys_site:
-        description: Of a host, where it stands, if that is another site.
+        description: The host's site, if it is not at the first site.
         type: str
       hasys_profile:
-        description: Timings of a new cluster.
+        description: The timing profile of a new cluster.
         type: str
         choices: [default, fast, wan]
         default: default
       hasys_policy:
-        description: What a new cluster of two nodes does when one does not hear the other.
+        description: The policy of a new two-node cluster for when one node cannot reach the other.
         type: str
         choices: [safe, arbiter, alone-allowed]
       hasys_arbiter:

@@ -1,7 +1,7 @@
 ---
 galaxy_info:
   author: The hasys developers
-  description: A machine has hasys and is a member of the cluster
+  description: Install hasys on a host and make the host a member of the cluster
   license: Apache-2.0
   min_ansible_version: "2.14"
   platforms:

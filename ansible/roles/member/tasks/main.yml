@@ -15,7 +15,7 @@
   run_once: true
   register: hasys_begun
 
-# A first host that was installed anew would begin a second cluster, with the addresses of the first.
+# A reinstalled first host would otherwise create a second cluster with the same addresses.
 - name: Look whether the cluster is on another host
   hasys.cluster.member_info:
   delegate_to: "{{ item }}"
@@ -45,7 +45,7 @@
   delegate_to: "{{ hasys_first }}"
   run_once: true
 
-# Its answer is a secret, and the reason of a failure is not: that is told below.
+# The result is secret, but the reason for a failure is not. The next task reports that reason.
 - name: Invite this machine
   hasys.cluster.invite:
     name: "{{ ([hostvars[inventory_hostname]] | hasys.cluster.members | first).name }}"

@@ -1,5 +1,6 @@
 ---
-# Also for the playbook that upgrades. In a check the file may not be there yet: then the copy says what is new.
+# The upgrade playbook also uses these tasks. In check mode the file may not have been copied yet, and then only the
+# copy task reports a change.
 - name: Copy the package
   ansible.builtin.copy:
     src: "{{ hasys_package }}"
@@ -19,7 +20,7 @@
 - name: Install it with dnf
   ansible.builtin.dnf:
     name: "/var/cache/{{ hasys_package | basename }}"
-    disable_gpg_check: true # it comes from your computer
+    disable_gpg_check: true # The file comes from the control node.
   when:
     - hasys_package is search('\.rpm$')
     - not (ansible_check_mode and hasys_copied is changed)
