@@ -1,4 +1,4 @@
-"""What pyproject.toml cannot say: the fast path in C, which is built where there is a compiler."""
+"""Build the optional C fast path if a compiler is available. pyproject.toml cannot express this."""
 
 from glob import glob
 from pathlib import Path
@@ -8,7 +8,7 @@ from setuptools.command.bdist_wheel import bdist_wheel
 
 
 class Wheel(bdist_wheel):
-    """One for every machine, if nothing was compiled."""
+    """A wheel command that produces a platform-independent wheel if the extension was not compiled."""
 
     def get_tag(self) -> tuple[str, str, str]:
         built = any(Path(self.bdist_dir).rglob("_native*.so"))

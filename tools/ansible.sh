@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the collection for Ansible into dist/, and judges it by Ansible's own tools.
+# Builds the Ansible collection into dist/ and checks it with Ansible's own tools.
 set -eu
 cd "$(dirname "$0")/.."
 home=$VENV/ansible
@@ -19,7 +19,8 @@ sed -i "s/^version: .*/version: $version/" "$collection/galaxy.yml"
 rm -f dist/hasys-cluster-*.tar.gz
 ansible-galaxy collection build --force --output-path dist "$collection" >/dev/null
 
-# 'ansible-test sanity' fetches its pip from a server; this is its check of modules alone. They may be under Apache-2.0.
+# 'ansible-test sanity' downloads its own pip, so run only its module validation. The modules are under Apache-2.0, so
+# ignore the finding about the GPL.
 checks=$("$home/bin/python" -c 'import ansible_test; print(*ansible_test.__path__)')/_util/controller/sanity/validate-modules
 faults=$(cd "$collection" && PYTHONPATH="$work:$checks" "$home/bin/python" "$checks/validate.py" --format plain \
     --collection ansible_collections/hasys/cluster --collection-version "$version" plugins/modules |

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs those of the given Debian packages that are missing (as root).
+# Installs any of the given Debian packages that are missing. Installing requires root.
 set -eu
 if ! command -v dpkg-query >/dev/null; then
     echo "setup: no Debian here; install what these packages of Debian contain, as far as it is missing: $*" >&2
@@ -16,7 +16,7 @@ if [ "$(id -u)" -ne 0 ]; then
 fi
 echo "setup: installing$missing"
 apt-get update -qq
-# A package must not start its own service on this machine: the tests start what they need, in namespaces.
+# Prevent packages from starting their services on this machine. The tests start their own, in namespaces.
 policy=/usr/sbin/policy-rc.d
 if [ ! -e $policy ]; then
     printf '#!/bin/sh\nexit 101\n' >$policy; chmod +x $policy; trap 'rm -f '$policy EXIT

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Rewrites requirements.lock: every dependency, extras and development included, pinned with hashes, without addresses.
+# Regenerates requirements.lock. It pins every dependency with hashes, including extras and development tools, and
+# contains no index URLs.
 set -eu
 cd "$(dirname "$0")/.."
 work=$(mktemp -d); trap 'rm -rf "$work"' EXIT

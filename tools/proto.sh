@@ -1,8 +1,9 @@
 #!/bin/sh
-# Generates hasys/v1, hasys/manager/v1 and hasys/store/etcd/v3 from proto/. With --check: generates elsewhere and compares.
+# Generates hasys/v1, hasys/manager/v1 and hasys/store/etcd/v3 from proto/. With --check, it generates into a temporary
+# directory and fails if the files in the repository differ.
 set -eu
 bin=${VENV:-.venv}/bin
-generate() {  # $1: folder that holds the package root
+generate() {  # $1: the directory that contains the package root
     "$bin/python" -m grpc_tools.protoc -Iproto --plugin=protoc-gen-mypy="$bin/protoc-gen-mypy" \
         --plugin=protoc-gen-mypy_grpc="$bin/protoc-gen-mypy_grpc" \
         --python_out="$1" --mypy_out=quiet:"$1" proto/hasys/v1/*.proto proto/hasys/manager/v1/*.proto \

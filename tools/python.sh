@@ -1,10 +1,11 @@
 #!/bin/sh
-# Prints the Python that hasys is set up with: $PYTHON, else the first of those that pyproject.toml names. The system's
-# goes before others on PATH: operators run hasys with it, and one that was built by hand is often a third slower.
-# With --all: one for each version that is here.
+# Prints the Python with which to set up hasys: $PYTHON, or else the first available version that pyproject.toml lists.
+# The system's Python takes precedence over others on PATH, because operators run hasys with it and a self-built Python
+# is often a third slower.
+# With --all, it prints one interpreter for each installed version.
 set -u
 cd "$(dirname "$0")/.." || exit
-version() {  # a launcher may be there without its Python, and Debian's Python without python3-venv
+version() {  # A launcher may exist without its Python, and Debian's Python without python3-venv.
     "$1" -c 'import sys, venv, ensurepip; assert sys.version_info >= (3, 11); print("3.%d" % sys.version_info[1])' 2>/dev/null
 }
 named() { sed -n "s|.*Python :: \(3\.[0-9]*\)\".*|$1python\1|p" pyproject.toml; }

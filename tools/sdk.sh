@@ -1,6 +1,6 @@
 #!/bin/sh
-# Builds the clients for Python, Node.js and Go from proto/ into dist/: a wheel, an npm package, and a Go module with its
-# generated code.
+# Builds the clients for Python, Node.js and Go from proto/ into dist/: a wheel, an npm package, and a Go module that
+# includes its generated code.
 set -eu
 cd "$(dirname "$0")/.."
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
@@ -17,7 +17,7 @@ npm run --silent build
 npm pack --silent --pack-destination ../../dist
 cd ../..
 
-# Debian's packages are the libraries of Go: no module is fetched.
+# The Go libraries come from Debian's packages, so no module is downloaded.
 export GO111MODULE=off GOPATH="$work:/usr/share/gocode"
 go build -o "$work/bin/" google.golang.org/protobuf/cmd/protoc-gen-go google.golang.org/grpc/cmd/protoc-gen-go-grpc
 mkdir -p "$work/src/hasys/client"

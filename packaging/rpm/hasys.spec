@@ -1,4 +1,4 @@
-# Packs a tree that is made already: nothing is compiled, stripped or looked into here.
+# Packages a prebuilt tree. Nothing is compiled, stripped or inspected here.
 %global __os_install_post %{nil}
 %global debug_package %{nil}
 %global _build_id_links none

@@ -14,10 +14,10 @@ metadata: {name: <group>-server, group: <group>}
 spec:
   after: [<group>-data, <group>-ip]
   env: {ALTIBASE_HOME: <home>, ALTIBASE_DB: <sid>}
-  # runuser applies the user's limits.conf, and stays in the control group that a fence kills
+  # runuser applies the user's limits.conf and stays in the control group that fencing kills.
   start: [runuser, -u, <user>, --, sh, -c, <file:start.sh>, start]
   stop: [runuser, -u, <user>, --, sh, -c, <file:stop.sh>, stop]
-  startTimeout: 30m                   # recovery after a crash included
+  startTimeout: 30m                   # Includes crash recovery.
   stopTimeout: 5m
 ---
 apiVersion: hasys/v1

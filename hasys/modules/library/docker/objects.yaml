@@ -13,7 +13,7 @@ kind: Application
 metadata: {name: <group>-container, group: <group>}
 spec:
   after: [<group>-data, <group>-ip]
-  runsIn: ["<container>.slice/docker*.scope"]               # a fence ends it there
+  runsIn: ["<container>.slice/docker*.scope"]               # Fencing kills the container there.
   start: {command: [sh, -c, <file:start.sh>, start, <container>], timeout: 5m}
   stop: {command: [docker, stop, -t, "30", <container>], timeout: 60s}
   status: {command: [sh, -c, 'test "$(docker container inspect -f "{{.State.Running}}" "$1")" = true', status, <container>]}

@@ -1,4 +1,4 @@
-# Every server runs the service and gets its part of the clients: for what keeps no data of its own.
+# Every server runs the service and gets a share of the clients. Use this for stateless services.
 name: farm
 version: "1"
 proven: true

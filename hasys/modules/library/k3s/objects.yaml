@@ -8,13 +8,13 @@ kind: VirtualIP
 metadata: {name: <group>-ip, group: <group>}
 spec: {address: <address>}
 ---
-# Stands for the pods, which outlive k3s.service. It stops after the server, so that nothing restarts them.
+# Represents the pods, which outlive k3s.service. It stops after the server, so that nothing restarts the pods.
 apiVersion: hasys/v1
 kind: Application
 metadata: {name: <group>-pods, group: <group>}
 spec:
   after: [<group>-data, <group>-ip]
-  runsIn: [kubepods.slice, kubepods]  # with the systemd and the cgroupfs driver; a fence kills the pods there
+  runsIn: [kubepods.slice, kubepods]  # For the systemd and cgroupfs drivers. Fencing kills the pods there.
   start: {command: [sh, -c, "sleep infinity &"]}
   stop: {command: [sh, -c, <file:stop-pods.sh>, stop], timeout: 60s}
 ---

@@ -13,7 +13,7 @@ kind: Application
 metadata: {name: <group>-machine, group: <group>}
 spec:
   after: [<group>-data]
-  runsIn:                            # a fence ends it there; libvirt numbers its starts: one to five digits
+  runsIn:                            # Fencing kills the guest there. libvirt numbers starts with 1 to 5 digits.
     - machine.slice/machine-qemu\x2d?\x2d<escaped:domain>.scope
     - machine.slice/machine-qemu\x2d??\x2d<escaped:domain>.scope
     - machine.slice/machine-qemu\x2d???\x2d<escaped:domain>.scope

@@ -1,8 +1,8 @@
 packages: [libvirt-daemon-system, libvirt-clients, systemd-container, dbus, qemu-system-x86, nasm]
 set: {domain: notes}
 server: |
-  # A guest that boots within a moment, also without KVM: it gets numbers by its serial line, and has a bit for each on
-  # its disk. 16383 asks for all of them.
+  # A guest that boots almost instantly, even without KVM. It receives numbers on its serial line and stores one bit for
+  # each on its disk. The number 16383 requests all of them.
   mkdir -p /srv/machines
   cat >/root/notes.asm <<'end'
   bits 16
@@ -132,7 +132,7 @@ server: |
     </devices>
   </domain>
   end
-  # libvirt asks QEMU anew before each step if there is a /dev/kvm with which QEMU cannot work: it takes half a minute.
+  # If /dev/kvm exists but QEMU cannot use it, libvirt probes QEMU again before each step, which takes half a minute.
   mkdir -p /etc/systemd/system/libvirtd.service.d
   cat >/etc/systemd/system/libvirtd.service.d/emulated.conf <<'end'
   [Unit]
@@ -140,7 +140,7 @@ server: |
   [Service]
   ExecStartPre=sh -c 'test ! -e /dev/kvm -o -e /run/no-kvm || { install -m 0 /dev/null /run/no-kvm && mount --bind /run/no-kvm /dev/kvm; }'
   end
-  echo 'namespaces = []' >>/etc/libvirt/qemu.conf          # a guest's own /dev could not be made of that
+  echo 'namespaces = []' >>/etc/libvirt/qemu.conf          # A private /dev for the guest cannot be built from that.
   systemctl daemon-reload
   systemctl enable --now libvirtd.service
   virsh define /root/notes.xml
@@ -152,7 +152,7 @@ write: |
   said, heard = bytes([number % 128 + 128, number // 128]), b""
   with socket.create_connection(("<address>", 7001), 2) as guest:
       guest.sendall(said)
-      while said not in heard:                     # first what it still had to say to others
+      while said not in heard:                     # Replies to earlier clients may arrive first.
           heard += guest.recv(64) or exit(1)' 2>/dev/null
 read: |
   python3 -c '

@@ -26,7 +26,7 @@ needs:
     else: "apt install postfix dovecot-imapd dovecot-lmtpd"
 prepare:
   - run: [systemctl, disable, --now, postfix.service, dovecot.service]
-  - run:                       # else systemd would start Postfix at boot on all servers, also when it is disabled
+  - run:                       # Otherwise systemd starts Postfix at boot on all servers, even if it is disabled.
       - sh
       - -c
       - mkdir -p /etc/systemd/system-generators && ln -sf /dev/null /etc/systemd/system-generators/postfix-instance-generator && systemctl daemon-reload

@@ -9,13 +9,13 @@ metadata: {name: <group>-ip, group: <group>}
 spec: {address: <address>}
 ---
 when: {data: directory}
-# What Postfix has accepted is delivered by the other server, if this one is lost before it could.
+# If this server is lost, the other one delivers the mail that Postfix has accepted but not yet delivered.
 apiVersion: hasys/v1
 kind: ReplicatedDirectory
 metadata: {name: <group>-queue, group: <group>}
 spec:
   path: <queue>
-  exclude: [dev, etc, lib, pid, private, public, usr]      # sockets and programs of each server
+  exclude: [dev, etc, lib, pid, private, public, usr]      # Sockets and programs that are local to each server.
   firstCopy: <here>
 ---
 when: {data: directory}
@@ -47,7 +47,7 @@ apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: <group>-smtp, group: <group>}
 spec:
-  # systemd does not know which process is Postfix's master: what is left of it keeps the port, and says nothing
+  # systemd cannot identify Postfix's master process, and leftover processes keep the port open without a greeting.
   tcp: {port: 25, expect: "220"}
   interval: 2s
   timeout: 5s

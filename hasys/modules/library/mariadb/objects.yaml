@@ -14,9 +14,9 @@ metadata: {name: <group>-server, group: <group>}
 spec:
   unit: <unit>
   after: [<group>-data, <group>-ip]
-  startTimeout: 10m                   # recovery after a crash included
+  startTimeout: 10m                   # Includes crash recovery.
 ---
-# It answers queries, and does not only run: else it is started anew, then the group moves.
+# Checks that the database responds to queries. If it does not, hasys restarts it and then fails the group over.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: <group>-answers, group: <group>}

@@ -1,4 +1,4 @@
-# What this module asks, and what must be there. 'hasys docs reference/modules' explains each field.
+# The questions and prerequisites of this module. 'hasys docs reference/modules' explains each field.
 name: mirror
 version: "2"
 proven: true
@@ -18,4 +18,4 @@ needs:
   - test: [systemctl, cat, <unit>]
     else: there is no service of that name, install it on every server
 prepare:
-  - run: [systemctl, disable, --now, <unit>]      # from now on hasys starts it
+  - run: [systemctl, disable, --now, <unit>]      # From now on, hasys starts the service.

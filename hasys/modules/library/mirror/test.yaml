@@ -1,8 +1,9 @@
-# 'hasys module check' plays this: two servers get the service, hasys protects it, and a client writes while it is
-# killed, moved, and loses its server. Put your own service in place of this small one; <name> stands for an answer.
+# 'hasys module check' runs this test. It installs the service on two servers and protects it with hasys. A client
+# writes while the service is killed, is moved, and loses its server. Replace this small service with your own. <name>
+# stands for the answer to a question.
 set: {unit: notes.service, folder: /srv/notes}
 
-# What one types on a new server. Here: a program that keeps what it gets in a file, one line for each connection.
+# The commands that set up a new server. This example appends one line for each connection to a file.
 server: |
   cat >/usr/local/bin/notes <<'end'
   #!/usr/bin/python3
@@ -17,7 +18,7 @@ server: |
                   return
               notes.write(line)
               notes.flush()
-              os.fsync(notes.fileno())          # else a server that loses its power may forget it
+              os.fsync(notes.fileno())          # Otherwise a power loss may lose the write.
               self.wfile.write(b"kept\n")
   socketserver.TCPServer.allow_reuse_address = True
   socketserver.TCPServer(("0.0.0.0", 7000), Note).serve_forever()
@@ -32,9 +33,10 @@ server: |
   end
   systemctl enable --now notes
 
-# At the client, with a new number in $n each time. It ends well only when the service has said that the number is safe.
+# Runs on the client with a new number in $n each time. It must succeed only if the service confirmed that the number is
+# stored durably.
 write: bash -c 'exec 3<>/dev/tcp/<address>/7000; echo $n >&3; read -t 2 said <&3; [ "$said" = kept ]'
-# At the client: prints every number that is there. None of those may be missing.
+# Runs on the client and prints every stored number. No confirmed number may be missing.
 read: bash -c 'exec 3<>/dev/tcp/<address>/7000; echo all >&3; cat <&3'
-# The process that is killed.
+# The process that the test kills.
 kill: /usr/local/bin/notes

@@ -24,7 +24,7 @@ needs:
     else: "there is no NFS server: apt install nfs-kernel-server"
     when: {data: "volume,disk"}
 prepare:
-  # its port is free for the one that hasys starts
+  # Free the port for the NFS server that hasys starts.
   - run: [sh, -c, "for u in nfs-ganesha nfs-server; do ! systemctl cat $u.service >/dev/null 2>&1 || systemctl disable --now $u.service; done"]
     when: {data: directory}
 notes:

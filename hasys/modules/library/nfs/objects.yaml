@@ -36,7 +36,7 @@ kind: Share
 metadata: {name: <group>-share, group: <group>}
 spec: {path: <folder>, clients: [<clients>], after: [<group>-server]}
 ---
-# Last: a client that comes finds the files.
+# The address starts last, so that the files are available when clients connect.
 apiVersion: hasys/v1
 kind: VirtualIP
 metadata: {name: <group>-ip, group: <group>}

@@ -8,7 +8,8 @@ write: nfs-cp /etc/hostname "nfs://<address>/srv/files/$n?version=3"
 read: nfs-ls "nfs://<address>/srv/files?version=3" | awk '$NF ~ /^[0-9]+$/ {print $NF}'
 kill: ganesha.nfsd
 ---
-# After a start nobody opens a file until all who were there have come back, or 12 s: these never do.
+# After a start, no file can be opened until all earlier clients have reconnected or 12 s have passed. These clients
+# never reconnect.
 title: NFSv4
 packages: [nfs-ganesha, nfs-ganesha-vfs, rpcbind, libnfs-utils]
 set: {clients: 10.77.0.0/24, data: directory}

@@ -9,7 +9,7 @@ parameters:
     title: {en: "A free address at which clients find the database, like 192.0.2.120/24", ko: "클라이언트가 쓸 빈 주소, 예: 192.0.2.120/24"}
   - name: clients
     type: network
-    # the network that the address is in, as this server has it
+    # Detect the network on this server that contains the address.
     find: [sh, -c, 'case $0 in *:*) v=6 ;; *) v=4 ;; esac; ip -$v route show match "$0" proto kernel | { read -r net rest; echo "$net"; }', <address>]
     title: {en: "The network whose clients may come in, with TLS and a password", ko: "TLS와 비밀번호로 접속할 수 있는 클라이언트의 네트워크"}
   - name: cluster
@@ -53,7 +53,7 @@ needs:
     else: "clients come in with TLS, which its postgresql.conf does not have on: make-ssl-cert generate-default-snakeoil, then 'ssl = on' with that certificate"
     when: {data: "directory,volume,disk"}
 prepare:
-  # a boot leaves it alone, and clients find it at the address
+  # Disable the start at boot, and let clients connect at the virtual IP.
   - run: [sh, -c, 'cd "/etc/postgresql/$0" && sed -i s/^auto/manual/ start.conf && echo "listen_addresses = ''*''" >conf.d/hasys-clients.conf && { grep -qF " $1 " pg_hba.conf || echo "hostssl all all $1 scram-sha-256" >>pg_hba.conf; } && systemctl daemon-reload', <cluster>, <clients>]
     when: {data: "directory,volume,disk"}
   - run: [systemctl, stop, <unit>]

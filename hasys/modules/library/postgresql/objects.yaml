@@ -9,11 +9,11 @@ kind: PostgreSQL
 metadata: {name: <group>-server, group: <group>}
 spec:
   cluster: <cluster>
-  firstCopy: <here>                  # its data count; every other node gets a copy of them
+  firstCopy: <here>                  # This node's data is copied to every other node.
   alone: <alone>
-  clients: [<clients>]               # let in with TLS and a password; others: pg_hba.conf of every node
+  clients: [<clients>]               # Allowed with TLS and a password. Add others to pg_hba.conf on every node.
 ---
-# The address that writes go to: up once the database confirms commits.
+# The address for writes. It comes up once the database acknowledges commits.
 when: {data: copies}
 apiVersion: hasys/v1
 kind: VirtualIP
@@ -33,9 +33,9 @@ metadata: {name: <group>-server, group: <group>}
 spec:
   unit: <unit>
   after: [<group>-data, <group>-ip]
-  startTimeout: 10m                  # recovery after a crash included
+  startTimeout: 10m                  # Includes crash recovery.
 ---
-# It answers, and does not only run: else it is started anew, then the group moves.
+# Checks that the database responds. If it does not, hasys restarts it and then fails the group over.
 when: {data: "directory,volume,disk"}
 apiVersion: hasys/v1
 kind: Monitor

@@ -13,7 +13,7 @@ kind: SystemdUnit
 metadata: {name: <group>-server, group: <group>}
 spec: {unit: <unit>, after: [<group>-data, <group>-ip], startTimeout: 10m}
 ---
-# It is well too while it loads its data, wants a password, or takes no more clients.
+# The server also counts as healthy while it loads its data, requires a password or has reached its client limit.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: <group>-answers, group: <group>}

@@ -13,7 +13,7 @@ kind: Share
 metadata: {name: <group>-share, group: <group>}
 spec: {path: <folder>, protocol: SMB, clients: [<clients>], after: [<group>-data]}
 ---
-# smbd runs on all servers, and nobody else starts it again when it ends.
+# smbd runs on all servers, and nothing else restarts it if it exits.
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: <group>-answers, group: <group>}

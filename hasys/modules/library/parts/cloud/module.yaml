@@ -1,4 +1,4 @@
-# In a cloud an address belongs to an interface, and no server can take it by itself: the cloud has to be told.
+# In a cloud, an address belongs to a network interface. A server cannot claim it without calling the cloud's API.
 name: cloud
 version: "1"
 title: {en: Whose network it is, ko: 네트워크가 있는 곳}
@@ -7,7 +7,7 @@ parameters:
     type: choice
     of: [aws, google, azure]
     optional: true
-    # Read from the machine's firmware: nobody is asked over the network.
+    # The value comes from the machine's firmware, without any network request.
     find:
       - sh
       - -c

@@ -27,7 +27,7 @@ parameters:
       ko: "DRBD: 각 서버의 빈 디스크나 파티션. hasys가 볼륨을 만들고 데이터를 옮깁니다."
   - name: resource
     when: {data: volume}
-    # that of the device; a volume that hasys makes is called like its step
+    # Use the DRBD resource of the device. A volume that hasys creates is named after its step.
     find:
       - sh
       - -c

@@ -4,7 +4,7 @@ kind: ReplicatedDirectory
 metadata: {name: <group>-data, group: <group>}
 spec:
   path: <folder>
-  firstCopy: <here>            # whose files count; what lies there on the others is set aside
+  firstCopy: <here>            # This node's files are used. Existing files on the other nodes are set aside.
 ---
 when: {data: volume}
 apiVersion: hasys/v1
