@@ -3,10 +3,10 @@ import react from '@vitejs/plugin-react'
 import { defineConfig } from 'vitest/config'
 import { compressed } from './plugins/compressed.ts'
 import { korean } from './plugins/korean.ts'
-import { licence } from './plugins/licence.ts'
+import { licence } from './plugins/license.ts'
 import { meanings } from './plugins/meanings.ts'
+import { words } from './plugins/preloadTranslations.ts'
 import { reasons } from './plugins/reasons.ts'
-import { words } from './plugins/words.ts'
 
 const here = (path: string) => fileURLToPath(new URL(path, import.meta.url))
 

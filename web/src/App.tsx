@@ -1,18 +1,18 @@
 import { Button, Center, Loader, useMantineColorScheme } from '@mantine/core'
 import { lazy, Suspense, useCallback, useEffect, useMemo, useRef, useState } from 'react'
-import { ask, onLoggedOut, Refused, useToken as takeToken } from './api/calls'
-import { ROOT } from './api/root'
-import { Frame } from './frame/Frame'
+import { ROOT } from './api/basePath'
+import { ask, onLoggedOut, Refused, useToken as takeToken } from './api/client'
 import { Door, type Visitor } from './generated/hasys/manager/v1/manager_pb'
-import { SIGNED } from './state/address'
-import { follow } from './state/live'
+import { speak } from './i18n'
+import { useWords } from './i18n/format'
+import { Frame } from './layout/AppLayout'
+import { follow } from './state/liveStore'
+import { SIGNED } from './state/url'
 import { VisitorContext } from './state/visitor'
-import { speak } from './texts'
-import { useWords } from './texts/words'
 
-const Enter = lazy(() => import('./pages/Door').then(({ Enter }) => ({ default: Enter })))
-const Login = lazy(() => import('./pages/Door').then(({ Login }) => ({ default: Login })))
-const SignedOn = lazy(() => import('./pages/SignOn').then(({ SignedOn }) => ({ default: SignedOn })))
+const Enter = lazy(() => import('./pages/Login').then(({ Enter }) => ({ default: Enter })))
+const Login = lazy(() => import('./pages/Login').then(({ Login }) => ({ default: Login })))
+const SignedOn = lazy(() => import('./pages/SingleSignOn').then(({ SignedOn }) => ({ default: SignedOn })))
 
 /** Other tabs of this browser: who logs in or out in one of them does so in all. */
 const tabs = new BroadcastChannel('hasys-visitor')

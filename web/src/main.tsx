@@ -7,18 +7,18 @@ import { lazy } from 'react'
 import { createRoot } from 'react-dom/client'
 import { Router } from 'wouter'
 import { App } from './App'
-import { answered, ask, Refused } from './api/calls'
-import { firstPicture, firstVisitor } from './api/first'
-import { ROOT } from './api/root'
-import { Guard } from './frame/Guard'
+import { ROOT } from './api/basePath'
+import { answered, ask, Refused } from './api/client'
+import { firstPicture, firstVisitor } from './api/preload'
+import { Later } from './components/Deferred'
 import { Door } from './generated/hasys/manager/v1/manager_pb'
+import { begin } from './i18n'
+import { Guard } from './layout/ErrorBoundary'
 import { loadPage } from './pages'
-import { Later } from './parts/Later'
-import { beginWith } from './state/live'
-import { begin } from './texts'
+import { beginWith } from './state/liveStore'
 import { theme } from './theme'
 
-const Toasts = lazy(() => import('./frame/Toasts'))
+const Toasts = lazy(() => import('./layout/Toasts'))
 
 const queries = new QueryClient({
   defaultOptions: {

@@ -2,8 +2,6 @@ import { readFileSync } from 'node:fs'
 import { create, type DescMessage } from '@bufbuild/protobuf'
 import { expect, test } from 'vitest'
 import { readMeanings } from '../plugins/meanings.ts'
-import { beginning, NOTHING, productOf } from '../src/form/beginning'
-import { withoutChange } from '../src/form/earlier'
 import { closesCircle, effectsOf, withoutStep } from '../src/form/effects'
 import {
   changesOf,
@@ -14,11 +12,13 @@ import {
   valueAt,
   withValue,
 } from '../src/form/manifests'
-import { lacking } from '../src/form/offers'
+import { withoutChange } from '../src/form/revert'
 import { fieldsOf, isPerNode, SPECS, STEPS, unionsOf } from '../src/form/schema'
+import { lacking } from '../src/form/suggestions'
+import { beginning, NOTHING, productOf } from '../src/form/wizard'
 import { InventoryResponseSchema } from '../src/generated/hasys/v1/api_pb'
 import { EventSchema } from '../src/generated/hasys/v1/objects_pb'
-import korean from '../src/texts/schema.ko.json'
+import korean from '../src/i18n/schema.ko.json'
 
 const KINDS = ['Group', 'Monitor', 'Cluster', 'Fencing', ...STEPS]
 const meanings = readMeanings(readFileSync('../docs/reference/manifests.md', 'utf8'))

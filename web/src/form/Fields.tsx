@@ -2,13 +2,13 @@
 import type { DescMessage } from '@bufbuild/protobuf'
 import { Select, Switch } from '@mantine/core'
 import { useState } from 'react'
-import { useWords } from '../texts/words'
+import { useWords } from '../i18n/format'
+import { List, Pairs, PerNode } from './CollectionInputs'
 import { useForm } from './context'
 import classes from './Fields.module.css'
-import { List, Pairs, PerNode } from './Many'
+import { useNames } from './labels'
 import type { Data } from './manifests'
-import { useNames } from './names'
-import { Plain } from './Plain'
+import { Plain } from './ScalarInput'
 import { type Field, fieldsOf, isPerNode, type Union, unionsOf } from './schema'
 
 interface FieldsProps {

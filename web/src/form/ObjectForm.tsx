@@ -1,14 +1,14 @@
 import { TextInput } from '@mantine/core'
 import type { InventoryResponse } from '../generated/hasys/v1/api_pb'
-import { useWords } from '../texts/words'
+import { useWords } from '../i18n/format'
 import { FormContext } from './context'
 import type { Draft } from './draft'
 import { Fields } from './Fields'
 import { keyOf, type Manifest, withValue } from './manifests'
-import { lacking, useOffers } from './offers'
 import type { Faults } from './Review'
 import { SPECS } from './schema'
-import { sentencesOf, WATCHED } from './sentences'
+import { lacking, useOffers } from './suggestions'
+import { sentencesOf, WATCHED } from './summary'
 
 /** Kinds whose objects have their names from elsewhere. */
 const NAMED = ['Group', 'Cluster', 'Fencing']

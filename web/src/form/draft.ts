@@ -1,7 +1,7 @@
 // What somebody changes on a page before it is saved, beside what the cluster has stored.
 import { useQuery, useQueryClient } from '@tanstack/react-query'
 import { useCallback, useMemo, useState } from 'react'
-import { ask, Refused } from '../api/calls'
+import { ask, Refused } from '../api/client'
 import { Manifests } from '../generated/hasys/manager/v1/manager_pb'
 import { type ApplyResponse, Resources } from '../generated/hasys/v1/api_pb'
 import type { Object$ } from '../generated/hasys/v1/objects_pb'

@@ -1,11 +1,11 @@
 import { Alert, Button, PasswordInput, Select, Title } from '@mantine/core'
 import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query'
 import { useState } from 'react'
-import { ask } from '../api/calls'
+import { ask } from '../api/client'
+import { Panel } from '../components/Panel'
 import { Own, type Session } from '../generated/hasys/manager/v1/manager_pb'
-import { Panel } from '../parts/Panel'
+import { useWords } from '../i18n/format'
 import { useBecome, useVisitor } from '../state/visitor'
-import { useWords } from '../texts/words'
 import classes from './Account.module.css'
 
 /** The person's own account: how times are written, the password, and where somebody is logged in. */

@@ -1,10 +1,10 @@
 import { Title } from '@mantine/core'
 import { useMemo } from 'react'
 import { Link } from 'wouter'
-import { AddCluster } from '../parts/AddCluster'
-import { Health } from '../parts/Health'
-import { type Column, Table } from '../parts/Table'
-import { toCluster } from '../state/address'
+import { AddCluster } from '../components/AddCluster'
+import { Health } from '../components/Health'
+import { type Column, Table } from '../components/Table'
+import { useWords } from '../i18n/format'
 import {
   CONDITIONS,
   type Condition,
@@ -13,10 +13,10 @@ import {
   groupsByCluster,
   worseFirst,
 } from '../state/health'
-import { usePicture } from '../state/live'
-import { type Cluster, isClosed } from '../state/picture'
+import { usePicture } from '../state/liveStore'
+import { type Cluster, isClosed } from '../state/snapshot'
+import { toCluster } from '../state/url'
 import { useVisitor } from '../state/visitor'
-import { useWords } from '../texts/words'
 
 interface Row {
   cluster: Cluster

@@ -1,14 +1,14 @@
 import { Alert, Loader, Title } from '@mantine/core'
 import { useQuery } from '@tanstack/react-query'
-import { ask } from '../api/calls'
+import { ask } from '../api/client'
 import { Notifications as Service } from '../generated/hasys/manager/v1/manager_pb'
+import { useWords } from '../i18n/format'
 import { useVisitor } from '../state/visitor'
-import { useWords } from '../texts/words'
-import { Contacts } from './telling/Contacts'
-import { Deliveries } from './telling/Deliveries'
-import { Rules } from './telling/Rules'
-import { Silences } from './telling/Silences'
-import { SETTINGS } from './telling/saving'
+import { Contacts } from './notifications/Contacts'
+import { Deliveries } from './notifications/Deliveries'
+import { Rules } from './notifications/Rules'
+import { Silences } from './notifications/Silences'
+import { SETTINGS } from './notifications/useSave'
 
 /** Who is told of what. Silences are for everybody who operates a group, the rest for administrators. */
 export default function Notifications() {

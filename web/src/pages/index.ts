@@ -10,8 +10,8 @@ import Tiles from '@tabler/icons-react/icons/IconLayoutGrid'
 import Server from '@tabler/icons-react/icons/IconServer2'
 import Topology from '@tabler/icons-react/icons/IconTopologyStar3'
 import Users from '@tabler/icons-react/icons/IconUsers'
+import { type AnyPage, late, soon } from './lazyPage'
 import OverviewPage from './Overview'
-import { type AnyPage, late, soon } from './soon'
 
 export interface Page {
   /** Parts with a colon are given to the page as properties: /clusters/:cluster */
@@ -29,7 +29,7 @@ export const PAGES: Page[] = [
   { path: '/', page: OverviewPage, menu: 'overview', icon: Dashboard },
   { path: '/clusters', page: soon(() => import('./Clusters')), menu: 'clusters', icon: Topology },
   { path: '/nodes', page: soon(() => import('./Nodes')), menu: 'nodes', icon: Server },
-  { path: '/side', page: late(() => import('./Side')), menu: 'side', icon: Tiles },
+  { path: '/side', page: late(() => import('./Wallboard')), menu: 'side', icon: Tiles },
   { path: '/events', page: late(() => import('./Events')), menu: 'events', icon: History },
   { path: '/moves', page: late(() => import('./Moves')), menu: 'moves', icon: Moves },
   { path: '/availability', page: late(() => import('./Availability')), menu: 'availability', icon: Calendar },
@@ -39,10 +39,10 @@ export const PAGES: Page[] = [
   { path: '/clusters/:cluster/settings', page: late(() => import('./ClusterSettings')) },
   { path: '/account', page: late(() => import('./Account')) },
   { path: '/clusters/:cluster/groups/:group/flow', page: late(() => import('./FlowEditor')) },
-  { path: '/clusters/:cluster/groups/:group/settings', page: late(() => import('./Settings')) },
-  { path: '/new', page: late(() => import('./New')), menu: 'new', icon: Plus },
+  { path: '/clusters/:cluster/groups/:group/settings', page: late(() => import('./GroupSettings')) },
+  { path: '/new', page: late(() => import('./NewService')), menu: 'new', icon: Plus },
   { path: '/notifications', page: late(() => import('./Notifications')), menu: 'notifications', icon: Bell },
-  { path: '/people', page: late(() => import('./People')), menu: 'people', icon: Users, administrator: true },
+  { path: '/people', page: late(() => import('./Users')), menu: 'people', icon: Users, administrator: true },
 ]
 
 /** Loads the page of an address, so that it is there when the frame is drawn. */

@@ -1,7 +1,7 @@
 // How a group, a node and a cluster are, in one word each. Pure. Colour follows from it, nowhere else.
 import type { GroupNews } from '../generated/hasys/manager/v1/manager_pb'
 import type { GroupView, NodeView } from '../generated/hasys/v1/api_pb'
-import { type Cluster, isClosed, isSilent, type Picture } from './picture'
+import { type Cluster, isClosed, isSilent, type Picture } from './snapshot'
 
 /** Worst first: the order of every list. */
 export const CONDITIONS = ['failed', 'degraded', 'silent', 'moving', 'alone', 'stopped', 'well'] as const

@@ -1,6 +1,6 @@
 // What a cluster has stored about a group: the settings of its resources and monitors, their exit codes and output.
 import { keepPreviousData, useQuery } from '@tanstack/react-query'
-import { ask } from '../api/calls'
+import { ask } from '../api/client'
 import { type GroupView, Resources } from '../generated/hasys/v1/api_pb'
 import type {
   Event,
@@ -10,7 +10,7 @@ import type {
   Object$,
   ResourceStatus,
 } from '../generated/hasys/v1/objects_pb'
-import type { Cluster } from './picture'
+import type { Cluster } from './snapshot'
 
 export interface Resource {
   readonly kind: string

@@ -1,5 +1,5 @@
 // Where the machines of a cluster stand, and who may still serve on the day on which a site is lost.
-import type { Cluster } from './picture'
+import type { Cluster } from './snapshot'
 
 export interface Site {
   /** Empty: the first site. */

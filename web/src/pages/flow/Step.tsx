@@ -12,9 +12,9 @@ import Service from '@tabler/icons-react/icons/IconSettingsAutomation'
 import Command from '@tabler/icons-react/icons/IconTerminal2'
 import Name from '@tabler/icons-react/icons/IconWorldWww'
 import { Handle, type Node, type NodeProps, Position } from '@xyflow/react'
-import { HealthIcon } from '../../parts/Health'
+import { HealthIcon } from '../../components/Health'
+import { useWords } from '../../i18n/format'
 import type { Condition } from '../../state/health'
-import { useWords } from '../../texts/words'
 import classes from './Flow.module.css'
 
 const ICONS: Record<string, typeof Address> = {

@@ -1,0 +1,24 @@
+// first.js loads the words of the reader's language beside the page: index.html names their files.
+import type { Plugin } from 'vite'
+
+const FILES = { en: ['/src/i18n/en.ts'], ko: ['/src/i18n/ko.ts', '\0virtual:korean'] }
+
+export function words(): Plugin {
+  return {
+    name: 'words',
+    apply: 'build',
+    transformIndexHtml: {
+      order: 'post',
+      handler(_, { bundle = {} }) {
+        const chunks = Object.values(bundle).filter((file) => file.type === 'chunk')
+        return Object.entries(FILES).map(([language, ends]) => {
+          const files = ends.map((end) => chunks.find((one) => one.facadeModuleId?.endsWith(end))?.fileName)
+          if (files.includes(undefined))
+            throw new Error(`the words of ${language} are in no file of their own`)
+          const content = files.map((file) => `/${file}`).join(' ')
+          return { tag: 'meta', attrs: { name: `words-${language}`, content }, injectTo: 'head-prepend' }
+        })
+      },
+    },
+  }
+}

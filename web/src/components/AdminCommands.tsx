@@ -1,0 +1,24 @@
+import { Select } from '@mantine/core'
+import { useState } from 'react'
+import { useWords } from '../i18n/format'
+import { Panel } from './Panel'
+import { Typed } from './ShellCommand'
+
+/** What only an administrator's certificate may do: the command to type on a node. `commands`: by the name of its text. */
+export function OnANode({ commands }: { commands: Record<string, string> }) {
+  const { t } = useWords()
+  const names = Object.keys(commands)
+  const [name, setName] = useState(names[0] ?? '')
+  return (
+    <Panel title={t('typed.title')}>
+      <Select
+        label={t('typed.what')}
+        data={names.map((value) => ({ value, label: t(`typed.${value}`) }))}
+        value={name}
+        onChange={(value) => value && setName(value)}
+        allowDeselect={false}
+      />
+      <Typed text={commands[name] ?? ''} />
+    </Panel>
+  )
+}

@@ -1,0 +1,43 @@
+import type { NodeView } from '../generated/hasys/v1/api_pb'
+import { useWords } from '../i18n/format'
+import classes from './InterfaceList.module.css'
+
+/** Each interface of a node with its traffic, and in words what is wrong with it. */
+export function Networks({ node }: { node: NodeView }) {
+  const { t, said, bytes } = useWords()
+  const traffic = node.figures?.traffic ?? {}
+  const names = [...new Set([...Object.keys(traffic), ...Object.keys(node.networks)])]
+    .filter((name) => name !== 'lo')
+    .sort()
+  if (!names.length && !node.cut.length) return null
+  return (
+    <ul className={classes.all}>
+      {names.map((name) => {
+        const fault = node.networks[name]
+        const flow = traffic[name]
+        return (
+          <li key={name} data-health={fault ? 'alone' : 'well'}>
+            <span className={classes.dot} aria-hidden />
+            <span>{name}</span>
+            {fault ? (
+              <b className="warn">{said(fault)}</b>
+            ) : (
+              flow && (
+                <span className="quiet" title={t('node.traffic')}>
+                  ↓ {bytes(flow.received)}/s ↑ {bytes(flow.sent)}/s
+                </span>
+              )
+            )}
+          </li>
+        )
+      })}
+      {node.cut.map((address) => (
+        <li key={address} data-health="alone">
+          <span className={classes.dot} aria-hidden />
+          <span>{address}</span>
+          <b className="warn">{t('node.cut')}</b>
+        </li>
+      ))}
+    </ul>
+  )
+}

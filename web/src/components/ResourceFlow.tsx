@@ -1,0 +1,101 @@
+import { UnstyledButton } from '@mantine/core'
+import Arrow from '@tabler/icons-react/icons/IconChevronRight'
+import { Fragment, useState } from 'react'
+import type { GroupView, ResourceView } from '../generated/hasys/v1/api_pb'
+import type { Event } from '../generated/hasys/v1/objects_pb'
+import { useWords } from '../i18n/format'
+import { layers } from '../state/flow'
+import type { Condition } from '../state/health'
+import type { Resource } from '../state/objects'
+import { HealthIcon } from './Health'
+import classes from './ResourceFlow.module.css'
+
+const CONDITIONS: Record<string, Condition> = {
+  Running: 'well',
+  Starting: 'moving',
+  Stopping: 'moving',
+  Failed: 'failed',
+  Stopped: 'stopped',
+}
+
+interface FlowProps {
+  view: GroupView
+  resources: readonly Resource[]
+  /** Newest first: they say how long a step took. */
+  events: readonly Event[]
+}
+
+/** The steps of a group in the order of their start, as they are now. One that is chosen tells more. */
+export function Flow({ view, resources, events }: FlowProps) {
+  const { t, said } = useWords()
+  const [chosen, choose] = useState('')
+  const steps = view.resources.map((one) => {
+    const stored = resources.find((other) => other.name === one.name)
+    return { name: one.name, after: stored?.after ?? [], view: one, stored }
+  })
+  const open =
+    steps.find((step) => step.name === chosen) ?? steps.find((step) => step.view.state === 'Failed')
+  if (!steps.length) return <p className="quiet small">{t('group.noSteps')}</p>
+  return (
+    <>
+      <div className={classes.flow}>
+        {(resources.length ? layers(steps) : steps.map((step) => [step])).map((layer, index) => (
+          <Fragment key={layer[0]?.name}>
+            {index > 0 && <Arrow size={18} className={classes.arrow} aria-hidden />}
+            <div className={classes.layer}>
+              {layer.map((step) => (
+                <UnstyledButton
+                  key={step.name}
+                  className={classes.step}
+                  data-health={CONDITIONS[step.view.state] ?? 'silent'}
+                  aria-pressed={step === open}
+                  onClick={() => choose(step.name)}
+                >
+                  <HealthIcon condition={CONDITIONS[step.view.state] ?? 'silent'} />
+                  <span>
+                    <b>{step.name}</b>
+                    <span className="quiet small">
+                      {t(`kind.${step.view.kind}`, { defaultValue: step.view.kind })} ·{' '}
+                      {said(step.view.state)}
+                    </span>
+                  </span>
+                </UnstyledButton>
+              ))}
+            </div>
+          </Fragment>
+        ))}
+      </div>
+      {open && <Details view={open.view} stored={open.stored} events={events} />}
+    </>
+  )
+}
+
+function Details({
+  view,
+  stored,
+  events,
+}: {
+  view: ResourceView
+  stored?: Resource
+  events: readonly Event[]
+}) {
+  const { t, said, time, duration } = useWords()
+  const status = stored?.status
+  const started = events.find(
+    (event) => event.reason === 'ResourceStarted' && event.regarding?.name === view.name,
+  )
+  const facts = [
+    stored?.after.length ? t('step.after', { names: stored.after.join(', ') }) : '',
+    status?.since ? t('step.since', { time: time(status.since) }) : '',
+    started?.duration ? t('step.took', { time: duration(started.duration) }) : '',
+    status?.exited ? t('step.exit', { code: status.exitCode }) : '',
+    status?.restarts ? t('step.restarts', { count: status.restarts }) : '',
+  ].filter(Boolean)
+  return (
+    <div className={classes.details} aria-live="polite">
+      <b>{view.name}</b> {facts.length > 0 && <span className="quiet">{facts.join(' · ')}</span>}
+      {view.message && <p>{said(view.message)}</p>}
+      {status?.output && <pre className={classes.output}>{status.output.trimEnd()}</pre>}
+    </div>
+  )
+}

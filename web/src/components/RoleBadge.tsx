@@ -1,0 +1,20 @@
+import { useWords } from '../i18n/format'
+
+/** Who serves and who stands by: a filled circle and a ring, as in the sign of hasys, with the word. */
+export function Role({ role }: { role: string }) {
+  const { t, said } = useWords()
+  const active = role === 'Active'
+  const known = active || role === 'Standby'
+  return (
+    <span className="row" style={{ gap: 6, fontWeight: active ? 650 : undefined }}>
+      <svg width="14" height="14" viewBox="0 0 14 14" aria-hidden="true">
+        {active && <circle cx="7" cy="7" r="6" fill="currentColor" />}
+        {role === 'Standby' && (
+          <circle cx="7" cy="7" r="5" fill="none" stroke="currentColor" strokeWidth="2" />
+        )}
+        {!known && <path d="M3 7h8" stroke="currentColor" strokeWidth="2" />}
+      </svg>
+      {known ? t(`role.${role}`) : said(role)}
+    </span>
+  )
+}

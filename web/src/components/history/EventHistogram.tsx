@@ -1,0 +1,84 @@
+import { timestampMs } from '@bufbuild/protobuf/wkt'
+import { type PointerEvent, useState } from 'react'
+import type { Bar } from '../../generated/hasys/manager/v1/manager_pb'
+import { useWords } from '../../i18n/format'
+import classes from './EventHistogram.module.css'
+
+const GRADES = [
+  ['normal', 'silent'],
+  ['warning', 'alone'],
+  ['critical', 'failed'],
+] as const
+
+const ms = (time: Bar['begin']) => (time ? timestampMs(time) : 0)
+
+/** How much happened when. Whoever drags over a part of it sees that part alone. */
+export function Bars({ bars, choose }: { bars: Bar[]; choose: (from: number, until: number) => void }) {
+  const { t, time, fullTime, number } = useWords()
+  const [drag, setDrag] = useState<[number, number]>()
+  const most = Math.max(1, ...bars.map((one) => one.normal + one.warning + one.critical))
+  const at = (event: PointerEvent<SVGSVGElement>) => {
+    const box = event.currentTarget.getBoundingClientRect()
+    const place = Math.floor(((event.clientX - box.left) / box.width) * bars.length)
+    return Math.min(bars.length - 1, Math.max(0, place))
+  }
+  const [first, last] = drag ? [Math.min(...drag), Math.max(...drag)] : [-1, -1]
+  const end = () => {
+    const [from, until] = [ms(bars[first]?.begin), ms(bars[last]?.end)]
+    setDrag(undefined)
+    if (from && until) choose(from, until)
+  }
+  const total = bars.reduce((sum, one) => sum + one.normal + one.warning + one.critical, 0)
+  const span = { from: fullTime(bars[0]?.begin), until: fullTime(bars.at(-1)?.end) }
+  return (
+    <figure className={classes.bars}>
+      <svg
+        viewBox={`0 0 ${Math.max(1, bars.length)} 100`}
+        preserveAspectRatio="none"
+        role="img"
+        aria-label={t('past.bars', { count: total, ...span })}
+        onPointerDown={(event) => {
+          event.currentTarget.setPointerCapture(event.pointerId)
+          setDrag([at(event), at(event)])
+        }}
+        onPointerMove={(event) => drag && setDrag([drag[0], at(event)])}
+        onPointerUp={end}
+        onPointerCancel={() => setDrag(undefined)}
+      >
+        {bars.map((bar, index) => {
+          let top = 100
+          return (
+            <g key={ms(bar.begin)} data-chosen={(index >= first && index <= last) || undefined}>
+              <rect className={classes.ground} x={index} y={0} width={1} height={100}>
+                <title>{`${fullTime(bar.begin)}: ${number(bar.normal + bar.warning + bar.critical)}`}</title>
+              </rect>
+              {GRADES.map(([grade, health]) => {
+                // One critical event among a thousand must be seen.
+                const height = bar[grade] && Math.max(4, (bar[grade] / most) * 92)
+                top -= height
+                return (
+                  height > 0 && (
+                    <rect
+                      key={grade}
+                      data-health={health}
+                      className={classes.part}
+                      x={index + 0.1}
+                      y={top}
+                      width={0.8}
+                      height={height}
+                    />
+                  )
+                )
+              })}
+            </g>
+          )
+        })}
+      </svg>
+      <figcaption className="row apart quiet small">
+        <span>{time(bars[0]?.begin)}</span>
+        <span>{t('past.drag')}</span>
+        <span>{time(bars.at(-1)?.end)}</span>
+      </figcaption>
+    </figure>
+  )
+}
