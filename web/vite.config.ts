@@ -3,29 +3,29 @@ import react from '@vitejs/plugin-react'
 import { defineConfig } from 'vitest/config'
 import { compressed } from './plugins/compressed.ts'
 import { korean } from './plugins/korean.ts'
-import { licence } from './plugins/license.ts'
+import { license } from './plugins/license.ts'
 import { meanings } from './plugins/meanings.ts'
-import { words } from './plugins/preloadTranslations.ts'
+import { preloadTranslations } from './plugins/preloadTranslations.ts'
 import { reasons } from './plugins/reasons.ts'
 
-const here = (path: string) => fileURLToPath(new URL(path, import.meta.url))
+const resolvePath = (path: string) => fileURLToPath(new URL(path, import.meta.url))
 
 export default defineConfig({
   plugins: [
     react(),
-    words(),
+    preloadTranslations(),
     compressed(),
-    korean(here('../hasys/cli/ko.po')),
-    meanings(here('../docs/reference/manifests.md')),
-    reasons(here('../docs/reference/events.md')),
-    licence(
-      here('node_modules/pretendard/dist/web/variable/pretendardvariable-dynamic-subset.css'),
+    korean(resolvePath('../hasys/cli/ko.po')),
+    meanings(resolvePath('../docs/reference/manifests.md')),
+    reasons(resolvePath('../docs/reference/events.md')),
+    license(
+      resolvePath('node_modules/pretendard/dist/web/variable/pretendardvariable-dynamic-subset.css'),
       'assets/Pretendard-LICENSE.txt',
     ),
   ],
   base: './', // the manager fills in the path below which a reverse proxy shows the page
   build: {
-    outDir: here('../hasys/manager/page'),
+    outDir: resolvePath('../hasys/manager/page'),
     emptyOutDir: true,
     assetsInlineLimit: 0,
     rolldownOptions: {

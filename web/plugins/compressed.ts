@@ -1,7 +1,7 @@
 import { gzipSync } from 'node:zlib'
 import type { Plugin } from 'vite'
 
-const WORTH_IT = 2000
+const MIN_SIZE = 2000
 
 /** Each text of the build is there compressed alone: the manager unpacks it for the few that want it plain. */
 export function compressed(): Plugin {
@@ -14,7 +14,7 @@ export function compressed(): Plugin {
       handler(_, bundle) {
         for (const [fileName, file] of Object.entries(bundle)) {
           const text = file.type === 'chunk' ? file.code : file.source
-          if (!/^assets\/.*\.(js|css|svg)$/.test(fileName) || text.length <= WORTH_IT) continue
+          if (!/^assets\/.*\.(js|css|svg)$/.test(fileName) || text.length <= MIN_SIZE) continue
           this.emitFile({ type: 'asset', fileName: `${fileName}.gz`, source: gzipSync(text, { level: 9 }) })
           delete bundle[fileName]
         }

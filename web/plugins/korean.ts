@@ -2,42 +2,42 @@
 import { readFileSync } from 'node:fs'
 import type { Plugin } from 'vite'
 
-const WANTED = 'virtual:korean'
+const MODULE_ID = 'virtual:korean'
 
 /** The texts of a catalogue of gettext, without plural forms. */
-export function readCatalogue(text: string): Record<string, string> {
-  const said: Record<string, string> = {}
+export function parseCatalog(text: string): Record<string, string> {
+  const translations: Record<string, string> = {}
   let id = ''
   let translation = ''
-  let into: 'id' | 'translation' | undefined
-  const keep = () => {
-    if (id && translation) said[id] = translation
+  let target: 'id' | 'translation' | undefined
+  const flush = () => {
+    if (id && translation) translations[id] = translation
     id = translation = ''
   }
   for (const line of text.split('\n')) {
-    const found = /^(msgid |msgstr )?(".*")$/.exec(line)
-    if (!found) continue
-    if (found[1] === 'msgid ') {
-      keep()
-      into = 'id'
-    } else if (found[1] === 'msgstr ') into = 'translation'
-    const part: string = JSON.parse(found[2] ?? '""')
-    if (into === 'id') id += part
+    const match = /^(msgid |msgstr )?(".*")$/.exec(line)
+    if (!match) continue
+    if (match[1] === 'msgid ') {
+      flush()
+      target = 'id'
+    } else if (match[1] === 'msgstr ') target = 'translation'
+    const part: string = JSON.parse(match[2] ?? '""')
+    if (target === 'id') id += part
     else translation += part
   }
-  keep()
-  return said
+  flush()
+  return translations
 }
 
 /** `import texts from 'virtual:korean'` */
 export function korean(file: string): Plugin {
   return {
     name: 'korean',
-    resolveId: (id) => (id === WANTED ? `\0${WANTED}` : undefined),
+    resolveId: (id) => (id === MODULE_ID ? `\0${MODULE_ID}` : undefined),
     load(id) {
-      if (id !== `\0${WANTED}`) return undefined
+      if (id !== `\0${MODULE_ID}`) return undefined
       this.addWatchFile(file)
-      return `export default JSON.parse(${JSON.stringify(JSON.stringify(readCatalogue(readFileSync(file, 'utf8'))))})`
+      return `export default JSON.parse(${JSON.stringify(JSON.stringify(parseCatalog(readFileSync(file, 'utf8'))))})`
     },
   }
 }

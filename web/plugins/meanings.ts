@@ -2,33 +2,33 @@
 import { readFileSync } from 'node:fs'
 import type { Plugin } from 'vite'
 
-const WANTED = 'virtual:meanings'
+const MODULE_ID = 'virtual:meanings'
 
 /** `VirtualIP spec.address` -> text. A kind by itself: what it is. */
-export function readMeanings(page: string): Record<string, string> {
-  const found: Record<string, string> = {}
-  for (const part of page.split(/^## /m).slice(1)) {
-    const [kind = '', , about = ''] = part.split('\n')
-    if (about && !about.startsWith('|')) found[kind] = about
-    for (const line of part.split('\n')) {
+export function parseFieldDescriptions(page: string): Record<string, string> {
+  const descriptions: Record<string, string> = {}
+  for (const section of page.split(/^## /m).slice(1)) {
+    const [kind = '', , summary = ''] = section.split('\n')
+    if (summary && !summary.startsWith('|')) descriptions[kind] = summary
+    for (const line of section.split('\n')) {
       const cells = line.replace(/ \|$/, '').split(' | ')
       const field = /^\| `(spec\.[^`]+)`$/.exec(cells[0] ?? '')?.[1]
       const text = cells.slice(4).join(' | ').trim()
-      if (field && text) found[`${kind} ${field}`] = text
+      if (field && text) descriptions[`${kind} ${field}`] = text
     }
   }
-  return found
+  return descriptions
 }
 
 /** `import meanings from 'virtual:meanings'` */
 export function meanings(file: string): Plugin {
   return {
     name: 'meanings',
-    resolveId: (id) => (id === WANTED ? `\0${WANTED}` : undefined),
+    resolveId: (id) => (id === MODULE_ID ? `\0${MODULE_ID}` : undefined),
     load(id) {
-      if (id !== `\0${WANTED}`) return undefined
+      if (id !== `\0${MODULE_ID}`) return undefined
       this.addWatchFile(file)
-      return `export default ${JSON.stringify(readMeanings(readFileSync(file, 'utf8')))}`
+      return `export default ${JSON.stringify(parseFieldDescriptions(readFileSync(file, 'utf8')))}`
     },
   }
 }

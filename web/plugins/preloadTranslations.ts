@@ -3,7 +3,7 @@ import type { Plugin } from 'vite'
 
 const FILES = { en: ['/src/i18n/en.ts'], ko: ['/src/i18n/ko.ts', '\0virtual:korean'] }
 
-export function words(): Plugin {
+export function preloadTranslations(): Plugin {
   return {
     name: 'words',
     apply: 'build',
@@ -11,8 +11,10 @@ export function words(): Plugin {
       order: 'post',
       handler(_, { bundle = {} }) {
         const chunks = Object.values(bundle).filter((file) => file.type === 'chunk')
-        return Object.entries(FILES).map(([language, ends]) => {
-          const files = ends.map((end) => chunks.find((one) => one.facadeModuleId?.endsWith(end))?.fileName)
+        return Object.entries(FILES).map(([language, suffixes]) => {
+          const files = suffixes.map(
+            (suffix) => chunks.find((chunk) => chunk.facadeModuleId?.endsWith(suffix))?.fileName,
+          )
           if (files.includes(undefined))
             throw new Error(`the words of ${language} are in no file of their own`)
           const content = files.map((file) => `/${file}`).join(' ')

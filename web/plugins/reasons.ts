@@ -2,9 +2,9 @@
 import { readFileSync } from 'node:fs'
 import type { Plugin } from 'vite'
 
-const WANTED = 'virtual:reasons'
+const MODULE_ID = 'virtual:reasons'
 
-export function readReasons(page: string): [reason: string, text: string][] {
+export function parseReasons(page: string): [reason: string, text: string][] {
   return [...page.matchAll(/^\| (\w+) \| \w+ \| `([^`]+)` \|/gm)].map(([, reason = '', text = '']) => [
     reason,
     text,
@@ -15,11 +15,11 @@ export function readReasons(page: string): [reason: string, text: string][] {
 export function reasons(file: string): Plugin {
   return {
     name: 'reasons',
-    resolveId: (id) => (id === WANTED ? `\0${WANTED}` : undefined),
+    resolveId: (id) => (id === MODULE_ID ? `\0${MODULE_ID}` : undefined),
     load(id) {
-      if (id !== `\0${WANTED}`) return undefined
+      if (id !== `\0${MODULE_ID}`) return undefined
       this.addWatchFile(file)
-      return `export default ${JSON.stringify(readReasons(readFileSync(file, 'utf8')))}`
+      return `export default ${JSON.stringify(parseReasons(readFileSync(file, 'utf8')))}`
     },
   }
 }

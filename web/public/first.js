@@ -4,52 +4,52 @@ for (const name of ['localStorage', 'sessionStorage'])
   try {
     window[name].getItem('')
   } catch {
-    const kept = new Map()
+    const entries = new Map()
     const value = {
-      getItem: (key) => kept.get(key) ?? null,
-      setItem: (key, text) => kept.set(key, String(text)),
-      removeItem: (key) => kept.delete(key),
-      forgetful: true,
+      getItem: (key) => entries.get(key) ?? null,
+      setItem: (key, text) => entries.set(key, String(text)),
+      removeItem: (key) => entries.delete(key),
+      inMemory: true,
     }
     Object.defineProperty(window, name, { value })
   }
 
 // A dark page does not begin with a white flash.
-const chosen = localStorage.getItem('mantine-color-scheme-value')
-const dark = matchMedia('(prefers-color-scheme: dark)').matches
+const storedScheme = localStorage.getItem('mantine-color-scheme-value')
+const prefersDark = matchMedia('(prefers-color-scheme: dark)').matches
 document.documentElement.dataset.mantineColorScheme =
-  chosen === 'light' || chosen === 'dark' ? chosen : dark ? 'dark' : 'light'
+  storedScheme === 'light' || storedScheme === 'dark' ? storedScheme : prefersDark ? 'dark' : 'light'
 
 // Below the path of a reverse proxy all addresses begin with it: see src/api/root.ts.
-const root = document.querySelector('meta[name=root]')?.content ?? ''
+const basePath = document.querySelector('meta[name=root]')?.content ?? ''
 
 // What the page needs first is asked for now: its words, who looks at it, and the live picture.
-const spoken = localStorage.getItem('hasys-language') ?? navigator.language
-const language = spoken.toLowerCase().startsWith('ko') ? 'ko' : 'en'
+const preferredLanguage = localStorage.getItem('hasys-language') ?? navigator.language
+const language = preferredLanguage.toLowerCase().startsWith('ko') ? 'ko' : 'en'
 document.documentElement.lang = language
-const words = document.querySelector(`meta[name="words-${language}"]`)?.content
-for (const href of words?.split(' ') ?? [])
+const translationFiles = document.querySelector(`meta[name="words-${language}"]`)?.content
+for (const href of translationFiles?.split(' ') ?? [])
   document.head.append(
-    Object.assign(document.createElement('link'), { rel: 'modulepreload', href: root + href }),
+    Object.assign(document.createElement('link'), { rel: 'modulepreload', href: basePath + href }),
   )
 
 const socket = new WebSocket(
-  `${location.protocol === 'http:' ? 'ws' : 'wss'}://${location.host}${root}/api/live`,
+  `${location.protocol === 'http:' ? 'ws' : 'wss'}://${location.host}${basePath}/api/live`,
 )
 socket.binaryType = 'arraybuffer'
-const heard = []
+const messages = []
 window.hasysFirst = {
   socket,
-  heard,
+  messages,
   /** The first message; undefined: there will be none. */
-  picture: new Promise((done) => {
+  firstMessage: new Promise((resolve) => {
     socket.onmessage = ({ data }) => {
-      heard.push(data)
-      done(data)
+      messages.push(data)
+      resolve(data)
     }
-    socket.onclose = () => done()
+    socket.onclose = () => resolve()
   }),
-  visitor: fetch(`${root}/api/hasys.manager.v1.Door/Look`, {
+  visitor: fetch(`${basePath}/api/hasys.manager.v1.Door/Look`, {
     method: 'POST',
     headers: { 'Content-Type': 'application/protobuf' },
     credentials: 'same-origin',

@@ -1,102 +1,109 @@
 import { Button, Center, Loader, useMantineColorScheme } from '@mantine/core'
 import { lazy, Suspense, useCallback, useEffect, useMemo, useRef, useState } from 'react'
-import { ROOT } from './api/basePath'
-import { ask, onLoggedOut, Refused, useToken as takeToken } from './api/client'
+import { BASE_PATH } from './api/basePath'
+import { ApiError, onLoggedOut, rpc, setToken } from './api/client'
 import { Door, type Visitor } from './generated/hasys/manager/v1/manager_pb'
-import { speak } from './i18n'
-import { useWords } from './i18n/format'
-import { Frame } from './layout/AppLayout'
-import { follow } from './state/liveStore'
-import { SIGNED } from './state/url'
+import { setLanguage } from './i18n'
+import { useI18n } from './i18n/format'
+import { AppLayout } from './layout/AppLayout'
+import { startLiveUpdates } from './state/liveStore'
+import { SSO_CALLBACK_PATH } from './state/url'
 import { VisitorContext } from './state/visitor'
 
-const Enter = lazy(() => import('./pages/Login').then(({ Enter }) => ({ default: Enter })))
+const SetPassword = lazy(() => import('./pages/Login').then(({ SetPassword }) => ({ default: SetPassword })))
 const Login = lazy(() => import('./pages/Login').then(({ Login }) => ({ default: Login })))
-const SignedOn = lazy(() => import('./pages/SingleSignOn').then(({ SignedOn }) => ({ default: SignedOn })))
+const SingleSignOnCallback = lazy(() =>
+  import('./pages/SingleSignOn').then(({ SingleSignOnCallback }) => ({
+    default: SingleSignOnCallback,
+  })),
+)
 
 /** Other tabs of this browser: who logs in or out in one of them does so in all. */
-const tabs = new BroadcastChannel('hasys-visitor')
+const tabChannel = new BroadcastChannel('hasys-visitor')
 
 /** The door for strangers, the frame with its pages for the others. `first`: who looks, or why nobody knows. */
-export function App({ first }: { first: Visitor | Error }) {
+export function App({ initial }: { initial: Visitor | Error }) {
   const [visitor, setVisitor] = useState(() => {
-    if (first instanceof Error) return undefined
-    takeToken(first.token)
-    return first
+    if (initial instanceof Error) return undefined
+    setToken(initial.token)
+    return initial
   })
-  const [trouble, setTrouble] = useState(first instanceof Error ? first.message : '')
-  const [newer, setNewer] = useState(false)
-  const [streams, setStreams] = useState(0)
-  const who = useRef(visitor?.name)
+  const [errorMessage, setErrorMessage] = useState(initial instanceof Error ? initial.message : '')
+  const [managerUpgraded, setManagerUpgraded] = useState(false)
+  const [streamCount, setStreamCount] = useState(0)
+  const userName = useRef(visitor?.name)
   /** Looks are counted as they are asked: the answer to an earlier one says nothing new. */
-  const asked = useRef(0)
-  const known = useRef(0)
+  const lastRequested = useRef(0)
+  const lastApplied = useRef(0)
   const { setColorScheme } = useMantineColorScheme()
   const { language, theme } = visitor?.preferences ?? {}
 
-  const seen = useCallback((one: Visitor, turn: number) => {
-    if (turn < known.current) return
-    known.current = turn
-    takeToken(one.token)
-    who.current = one.name
-    setVisitor(one)
-    setTrouble('')
+  const applyVisitor = useCallback((next: Visitor, sequence: number) => {
+    if (sequence < lastApplied.current) return
+    lastApplied.current = sequence
+    setToken(next.token)
+    userName.current = next.name
+    setVisitor(next)
+    setErrorMessage('')
   }, [])
-  const become = useCallback(
-    (one: Visitor) => {
-      seen(one, ++asked.current)
-      tabs.postMessage('')
+  const updateVisitor = useCallback(
+    (next: Visitor) => {
+      applyVisitor(next, ++lastRequested.current)
+      tabChannel.postMessage('')
     },
-    [seen],
+    [applyVisitor],
   )
   useEffect(() => {
-    if (language === 'ko' || language === 'en') speak(language)
+    if (language === 'ko' || language === 'en') setLanguage(language)
   }, [language])
   // biome-ignore lint/correctness/useExhaustiveDependencies: setColorScheme is another one each time
   useEffect(() => {
     if (theme === 'light' || theme === 'dark') setColorScheme(theme)
   }, [theme])
-  const look = useCallback(() => {
-    const turn = ++asked.current
-    return ask(Door.method.look, {}).then(
-      (one) => seen(one, turn),
-      (error: unknown) => setTrouble(error instanceof Refused ? error.message : String(error)),
+  const refreshVisitor = useCallback(() => {
+    const sequence = ++lastRequested.current
+    return rpc(Door.method.look, {}).then(
+      (next) => applyVisitor(next, sequence),
+      (error: unknown) => setErrorMessage(error instanceof ApiError ? error.message : String(error)),
     )
-  }, [seen])
+  }, [applyVisitor])
   useEffect(() => {
-    tabs.onmessage = look
-    if (!who.current) look() // another tab may have logged in before this one listened
+    tabChannel.onmessage = refreshVisitor
+    if (!userName.current) refreshVisitor() // another tab may have logged in before this one listened
     onLoggedOut(async () => {
-      const before = who.current
-      await look()
-      return !!before && before === who.current
+      const previousName = userName.current
+      await refreshVisitor()
+      return !!previousName && previousName === userName.current
     })
-  }, [look])
+  }, [refreshVisitor])
 
   const name = visitor?.name
   const version = visitor?.version
   // biome-ignore lint/correctness/useExhaustiveDependencies: a stream that has ended is followed by another one
   useEffect(() => {
     if (!name) return
-    const compare = () =>
-      ask(Door.method.look, {}).then(
-        (now) => setNewer(now.version !== version),
+    const checkVersion = () =>
+      rpc(Door.method.look, {}).then(
+        (current) => setManagerUpgraded(current.version !== version),
         () => {},
       )
-    return follow(() => look().then(() => setStreams((before) => before + 1)), compare)
-  }, [name, version, look, streams])
+    return startLiveUpdates(
+      () => refreshVisitor().then(() => setStreamCount((count) => count + 1)),
+      checkVersion,
+    )
+  }, [name, version, refreshVisitor, streamCount])
 
-  const context = useMemo(() => visitor && { visitor, become }, [visitor, become])
-  if (!context) return <Opening trouble={trouble} again={look} />
+  const context = useMemo(() => visitor && { visitor, updateVisitor }, [visitor, updateVisitor])
+  if (!context) return <StartupScreen errorMessage={errorMessage} onRetry={refreshVisitor} />
   return (
     <VisitorContext.Provider value={context}>
       <Suspense>
-        {location.pathname === `${ROOT}/enter` ? (
-          <Enter />
-        ) : location.pathname === SIGNED ? (
-          <SignedOn />
+        {location.pathname === `${BASE_PATH}/enter` ? (
+          <SetPassword />
+        ) : location.pathname === SSO_CALLBACK_PATH ? (
+          <SingleSignOnCallback />
         ) : context.visitor.name ? (
-          <Frame newer={newer} />
+          <AppLayout managerUpgraded={managerUpgraded} />
         ) : (
           <Login />
         )}
@@ -105,14 +112,14 @@ export function App({ first }: { first: Visitor | Error }) {
   )
 }
 
-function Opening({ trouble, again }: { trouble: string; again: () => void }) {
-  const { t, said } = useWords()
+function StartupScreen({ errorMessage, onRetry }: { errorMessage: string; onRetry: () => void }) {
+  const { t, localize } = useI18n()
   return (
     <Center mih="100vh" role="status">
-      {trouble ? (
+      {errorMessage ? (
         <div className="stack" style={{ alignItems: 'center' }}>
-          <p>{said(trouble)}</p>
-          <Button onClick={again}>{t('frame.again')}</Button>
+          <p>{localize(errorMessage)}</p>
+          <Button onClick={onRetry}>{t('frame.again')}</Button>
         </div>
       ) : (
         <Loader role="img" aria-label={t('frame.loading')} />

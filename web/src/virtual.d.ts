@@ -3,8 +3,8 @@ declare module 'virtual:korean' {
   export default texts
 }
 declare module 'virtual:reasons' {
-  const reasons: [reason: string, text: string][]
-  export default reasons
+  const failoverText: [reason: string, text: string][]
+  export default failoverText
 }
 declare module 'virtual:meanings' {
   const meanings: Record<string, string>

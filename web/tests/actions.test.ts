@@ -2,70 +2,72 @@ import { create, type MessageInitShape } from '@bufbuild/protobuf'
 import { expect, test } from 'vitest'
 import { GroupViewSchema, NodeViewSchema } from '../src/generated/hasys/v1/api_pb'
 import { OperationSpec_Type as Type } from '../src/generated/hasys/v1/objects_pb'
-import { accepting, commandOf, groupOffers, nodeOffers } from '../src/state/actions'
-import { rightsOf } from '../src/state/permissions'
+import { getGroupActions, getNodeActions, setRiskAccepted, toCommandLine } from '../src/state/actions'
+import { getPermissions } from '../src/state/permissions'
 
-const usual = { name: 'web', active: 'n1', phase: 'Running', nodes: { n1: 'Active', n2: 'Standby' } }
-const ofGroup = (parts: MessageInitShape<typeof GroupViewSchema>) =>
-  groupOffers(create(GroupViewSchema, { ...usual, ...parts }))
-const names = (offers: { name: string }[]) => offers.map((one) => one.name)
+const defaults = { name: 'web', active: 'n1', phase: 'Running', nodes: { n1: 'Active', n2: 'Standby' } }
+const getActionsForGroup = (overrides: MessageInitShape<typeof GroupViewSchema>) =>
+  getGroupActions(create(GroupViewSchema, { ...defaults, ...overrides }))
+const getNames = (actions: { name: string }[]) => actions.map((action) => action.name)
 
-test('a group that runs can move first, and a forced move wants its name typed', () => {
-  const offers = ofGroup({})
-  expect(names(offers)).toEqual(['switchover', 'drill', 'pause', 'stop', 'force', 'resolve'])
-  expect(offers[0]?.choices).toEqual(['', 'n2'])
-  expect(offers.find((one) => one.name === 'force')).toMatchObject({
-    typed: 'web',
-    administrator: true,
+test('a running group offers switchover first, and a forced failover requires typing its name', () => {
+  const actions = getActionsForGroup({})
+  expect(getNames(actions)).toEqual(['switchover', 'drill', 'pause', 'stop', 'force', 'resolve'])
+  expect(actions[0]?.choices).toEqual(['', 'n2'])
+  expect(actions.find((action) => action.name === 'force')).toMatchObject({
+    confirmationText: 'web',
+    adminOnly: true,
     choices: ['n2'],
   })
 })
 
-test('only what makes sense now is offered', () => {
-  expect(names(ofGroup({ stopped: true, active: '' }))).toEqual(['start'])
-  expect(names(ofGroup({ paused: true }))[0]).toBe('resume')
-  expect(names(ofGroup({ nodes: { n1: 'Active' }, hindered: { n2: 'Lost' } }))).not.toContain('switchover')
-  const failed = ofGroup({ phase: 'Failed', resources: [{ name: 'db', state: 'Failed' }] })
+test('only the actions that apply to the current state are offered', () => {
+  expect(getNames(getActionsForGroup({ stopped: true, active: '' }))).toEqual(['start'])
+  expect(getNames(getActionsForGroup({ paused: true }))[0]).toBe('resume')
+  expect(getNames(getActionsForGroup({ nodes: { n1: 'Active' }, hindered: { n2: 'Lost' } }))).not.toContain(
+    'switchover',
+  )
+  const failed = getActionsForGroup({ phase: 'Failed', resources: [{ name: 'db', state: 'Failed' }] })
   expect(failed[0]).toMatchObject({ name: 'retry', choices: ['', 'db'] })
 })
 
-test('what is accepted is taken back together with what was asked after it', () => {
-  const both = accepting(accepting([], 'acceptLoss', true), 'acceptMixture', true)
+test('withdrawing an accepted risk also withdraws the risks accepted after it', () => {
+  const both = setRiskAccepted(setRiskAccepted([], 'acceptLoss', true), 'acceptMixture', true)
   expect(both).toEqual(['acceptLoss', 'acceptMixture'])
-  expect(accepting(both, 'acceptMixture', false)).toEqual(['acceptLoss'])
-  expect(accepting(both, 'acceptLoss', false)).toEqual([])
+  expect(setRiskAccepted(both, 'acceptMixture', false)).toEqual(['acceptLoss'])
+  expect(setRiskAccepted(both, 'acceptLoss', false)).toEqual([])
 })
 
-test('a node can be drained, and sworn to be off only when it is lost', () => {
-  const ofNode = (parts: MessageInitShape<typeof NodeViewSchema>) =>
-    names(nodeOffers(create(NodeViewSchema, { name: 'n1', role: 'Voter', ...parts })))
-  expect(ofNode({ state: 'Ready' })).toEqual(['drain'])
-  expect(ofNode({ state: 'Drained' })).toEqual(['undrain'])
-  expect(ofNode({ state: 'Lost' })).toEqual(['drain', 'confirm'])
-  expect(ofNode({ state: 'Ready', role: 'Witness' })).toEqual([])
+test('a node can be drained, and confirmed as powered off only when it is lost', () => {
+  const getActionsForNode = (overrides: MessageInitShape<typeof NodeViewSchema>) =>
+    getNames(getNodeActions(create(NodeViewSchema, { name: 'n1', role: 'Voter', ...overrides })))
+  expect(getActionsForNode({ state: 'Ready' })).toEqual(['drain'])
+  expect(getActionsForNode({ state: 'Drained' })).toEqual(['undrain'])
+  expect(getActionsForNode({ state: 'Lost' })).toEqual(['drain', 'confirm'])
+  expect(getActionsForNode({ state: 'Ready', role: 'Witness' })).toEqual([])
 })
 
-test('whatever can be asked of a cluster has its place on the page', () => {
-  const own = [{ role: 'store' }]
-  const views = [
+test('every operation type is available in the UI', () => {
+  const processes = [{ role: 'store' }]
+  const groupActions = [
     {},
     { stopped: true, active: '' },
     { paused: true },
     { phase: 'Failed' },
     { seats: [{}] },
-  ].flatMap(ofGroup)
-  const nodes = ['Ready', 'Drained', 'Lost'].flatMap((state) =>
-    nodeOffers(create(NodeViewSchema, { name: 'n1', role: 'Voter', state, figures: { own } })),
+  ].flatMap(getActionsForGroup)
+  const nodeActions = ['Ready', 'Drained', 'Lost'].flatMap((state) =>
+    getNodeActions(create(NodeViewSchema, { name: 'n1', role: 'Voter', state, figures: { own: processes } })),
   )
-  const offered = new Set([...views, ...nodes].map((one) => one.spec.type))
+  const offered = new Set([...groupActions, ...nodeActions].map((action) => action.spec.type))
   const elsewhere = [Type.Cancel, Type.Run] // beside what is planned; a command to copy
-  const all = Object.values(Type).filter((one) => typeof one === 'number')
-  const missing = all.filter((one) => !offered.has(one) && !elsewhere.includes(one))
+  const allTypes = Object.values(Type).filter((type) => typeof type === 'number')
+  const missing = allTypes.filter((type) => !offered.has(type) && !elsewhere.includes(type))
   expect(missing).toEqual([Type.Unspecified, Type.Fence]) // the latter is asked for by the leader alone
 })
 
-test('each offer has its command', () => {
-  const commands = ofGroup({}).map((one) => commandOf({ ...one.spec, node: 'n2' }))
+test('every action has an equivalent command', () => {
+  const commands = getActionsForGroup({}).map((action) => toCommandLine({ ...action.spec, node: 'n2' }))
   expect(commands).toEqual([
     'hasys switchover web --to n2',
     'hasys drill web --on n2',
@@ -76,9 +78,9 @@ test('each offer has its command', () => {
   ])
 })
 
-test('rights follow from the role; an administrator by certificate has none and needs none', () => {
-  expect(rightsOf('Viewer')).toEqual({ operate: false, edit: false, administrate: false })
-  expect(rightsOf('Operator')).toEqual({ operate: true, edit: false, administrate: false })
-  expect(rightsOf('').administrate).toBe(true)
-  expect(rightsOf(undefined).operate).toBe(false)
+test('permissions follow from the role, and an administrator certificate needs no role', () => {
+  expect(getPermissions('Viewer')).toEqual({ operate: false, edit: false, administer: false })
+  expect(getPermissions('Operator')).toEqual({ operate: true, edit: false, administer: false })
+  expect(getPermissions('').administer).toBe(true)
+  expect(getPermissions(undefined).operate).toBe(false)
 })

@@ -2,40 +2,42 @@ import { readFileSync } from 'node:fs'
 import { create } from '@bufbuild/protobuf'
 import { expect, test } from 'vitest'
 import { ContactSchema, RuleSchema } from '../src/generated/hasys/manager/v1/manager_pb'
-import { sentence } from '../src/pages/notifications/describeRule'
+import { describeRule } from '../src/pages/notifications/describeRule'
 
 const contacts = [
   create(ContactSchema, { id: 'a', name: 'Night shift' }),
   create(ContactSchema, { id: 'b', name: 'Kim' }),
 ]
 
-function say(language: string) {
+function makeTranslate(language: string) {
   const texts = JSON.parse(readFileSync(`src/i18n/${language}/notifications.json`, 'utf8'))
-  return (key: string, parts: Record<string, unknown> = {}): string =>
+  return (key: string, values: Record<string, unknown> = {}): string =>
     texts[key.replace('notifications.', '')].replace(
       /\{\{(\w+)\}\}/g,
-      (_: string, name: string) => parts[name],
+      (_: string, name: string) => values[name],
     )
 }
 
-const written = (rule: Parameters<typeof create<typeof RuleSchema>>[1], language = 'en') =>
-  sentence(create(RuleSchema, rule), contacts, (id) => `cluster ${id}`, say(language))
+const describeInLanguage = (rule: Parameters<typeof create<typeof RuleSchema>>[1], language = 'en') =>
+  describeRule(create(RuleSchema, rule), contacts, (id) => `cluster ${id}`, makeTranslate(language))
 
-test('a rule reads as a sentence', () => {
-  expect(written({ contacts: ['a', 'b'], grade: 'Critical' })).toBe(
+test('a rule is described in one sentence', () => {
+  expect(describeInLanguage({ contacts: ['a', 'b'], grade: 'Critical' })).toBe(
     'Night shift, Kim: what is critical, all groups and nodes, at any time',
   )
   const hours = { begin: '09:00', end: '18:00', days: [1, 5] }
   const narrow = { contacts: ['b'], grade: 'Warning', groups: ['web'], clusters: ['c1'], hours }
-  expect(written(narrow)).toBe(
+  expect(describeInLanguage(narrow)).toBe(
     'Kim: warnings and what is critical, groups web of cluster c1, Mon, Fri 09:00–18:00',
   )
-  expect(written(narrow, 'ko')).toBe('Kim: 경고와 심각한 이벤트, cluster c1의 web 그룹, 월, 금 09:00–18:00')
+  expect(describeInLanguage(narrow, 'ko')).toBe(
+    'Kim: 경고와 심각한 이벤트, cluster c1의 web 그룹, 월, 금 09:00–18:00',
+  )
 })
 
 test('a business group is named without the key of its label', () => {
   const labels = ['hasys.business-group=paint']
-  expect(written({ contacts: ['a'], grade: 'Normal', labels })).toBe(
+  expect(describeInLanguage({ contacts: ['a'], grade: 'Normal', labels })).toBe(
     'Night shift: everything, also what is normal, groups paint, at any time',
   )
 })

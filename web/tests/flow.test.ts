@@ -1,22 +1,22 @@
 import { expect, test } from 'vitest'
-import { layers } from '../src/state/flow'
+import { computeLayers } from '../src/state/flow'
 
-const names = (steps: Record<string, string[]>) =>
-  layers(Object.entries(steps).map(([name, after]) => ({ name, after }))).map((layer) =>
-    layer.map((one) => one.name),
+const getLayerNames = (steps: Record<string, string[]>) =>
+  computeLayers(Object.entries(steps).map(([name, after]) => ({ name, after }))).map((layer) =>
+    layer.map((step) => step.name),
   )
 
-test('a step stands behind the last one that it waits for', () => {
-  expect(names({ app: ['db', 'ip'], db: ['disk'], disk: [], ip: [] })).toEqual([
+test('a step is placed after the last of its dependencies', () => {
+  expect(getLayerNames({ app: ['db', 'ip'], db: ['disk'], disk: [], ip: [] })).toEqual([
     ['disk', 'ip'],
     ['db'],
     ['app'],
   ])
 })
 
-test('a half-told change that looks like a circle is drawn all the same', () => {
+test('a partly received change that looks like a cycle is still laid out', () => {
   expect(
-    names({ a: ['b'], b: ['a'], c: ['gone'] })
+    getLayerNames({ a: ['b'], b: ['a'], c: ['gone'] })
       .flat()
       .sort(),
   ).toEqual(['a', 'b', 'c'])

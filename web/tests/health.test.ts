@@ -2,49 +2,53 @@ import { create, type MessageInitShape } from '@bufbuild/protobuf'
 import { expect, test } from 'vitest'
 import { GroupNewsSchema } from '../src/generated/hasys/manager/v1/manager_pb'
 import { GroupViewSchema } from '../src/generated/hasys/v1/api_pb'
-import { groupCondition, groupRows, survives, worst } from '../src/state/health'
+import { canFailOver, getGroupCondition, getGroupRows, getWorstCondition } from '../src/state/health'
 
-const usual = { phase: 'Running', active: 'n1', redundant: true, failoverMode: 'Auto' }
-const group = (parts: MessageInitShape<typeof GroupViewSchema>) =>
-  create(GroupViewSchema, { ...usual, ...parts })
+const defaults = { phase: 'Running', active: 'n1', redundant: true, failoverMode: 'Auto' }
+const makeGroup = (overrides: MessageInitShape<typeof GroupViewSchema>) =>
+  create(GroupViewSchema, { ...defaults, ...overrides })
 
-test('a group is as its worst fact says', () => {
-  expect(groupCondition(group({}))).toBe('well')
-  expect(groupCondition(group({ redundant: false }))).toBe('alone')
-  expect(groupCondition(group({ phase: 'Degraded', redundant: false }))).toBe('degraded')
-  expect(groupCondition(group({ phase: 'FailingOver' }))).toBe('moving')
-  expect(groupCondition(group({ phase: 'Blocked' }))).toBe('failed')
-  expect(groupCondition(group({ phase: 'Stopped' }))).toBe('failed')
-  expect(groupCondition(group({ phase: 'Stopped', stopped: true }))).toBe('stopped')
+test('the condition of a group reflects its worst problem', () => {
+  expect(getGroupCondition(makeGroup({}))).toBe('well')
+  expect(getGroupCondition(makeGroup({ redundant: false }))).toBe('alone')
+  expect(getGroupCondition(makeGroup({ phase: 'Degraded', redundant: false }))).toBe('degraded')
+  expect(getGroupCondition(makeGroup({ phase: 'FailingOver' }))).toBe('moving')
+  expect(getGroupCondition(makeGroup({ phase: 'Blocked' }))).toBe('failed')
+  expect(getGroupCondition(makeGroup({ phase: 'Stopped' }))).toBe('failed')
+  expect(getGroupCondition(makeGroup({ phase: 'Stopped', stopped: true }))).toBe('stopped')
 })
 
-test('a group that serves without a majority is not shown as down', () => {
-  expect(groupCondition(group({ phase: 'Degraded', redundant: false, heldBy: 'n2' }))).toBe('alone')
+test('a group that serves without a quorum is not shown as down', () => {
+  expect(getGroupCondition(makeGroup({ phase: 'Degraded', redundant: false, heldBy: 'n2' }))).toBe('alone')
 })
 
-test('a group that waits for people does not survive by itself', () => {
-  expect(survives(group({}))).toBe(true)
-  expect(survives(group({ paused: true }))).toBe(false)
-  expect(survives(group({ failoverMode: 'Manual' }))).toBe(false)
+test('a paused or manual group cannot fail over automatically', () => {
+  expect(canFailOver(makeGroup({}))).toBe(true)
+  expect(canFailOver(makeGroup({ paused: true }))).toBe(false)
+  expect(canFailOver(makeGroup({ failoverMode: 'Manual' }))).toBe(false)
 })
 
-test('the worst of many is found', () => {
-  expect(worst(['well', 'alone', 'failed', 'moving'])).toBe('failed')
-  expect(worst([])).toBe('well')
+test('getWorstCondition returns the worst of several conditions', () => {
+  expect(getWorstCondition(['well', 'alone', 'failed', 'moving'])).toBe('failed')
+  expect(getWorstCondition([])).toBe('well')
 })
 
-test('what somebody takes care of stands below what calls for people, and is no trouble once it is well', () => {
-  const news = (name: string, phase: string, cared: boolean) =>
+test('acknowledged problems sort last, and a healthy group does not count as acknowledged', () => {
+  const makeDetails = (name: string, phase: string, acknowledged: boolean) =>
     create(GroupNewsSchema, {
       view: { name, phase, redundant: phase === 'Running' },
-      acknowledged: cared ? { person: 'kim' } : undefined,
+      acknowledged: acknowledged ? { person: 'kim' } : undefined,
     })
-  const groups = [news('a', 'Failed', true), news('b', 'Degraded', false), news('c', 'Running', true)]
-  const cluster = { id: 'x', name: 'x', role: 'Viewer', trouble: '', nodes: new Map(), events: [] }
+  const groups = [
+    makeDetails('a', 'Failed', true),
+    makeDetails('b', 'Degraded', false),
+    makeDetails('c', 'Running', true),
+  ]
+  const cluster = { id: 'x', name: 'x', role: 'Viewer', error: '', nodes: new Map(), events: [] }
   const clusters = new Map([
-    ['x', { ...cluster, groups: new Map(groups.map((one) => [one.view?.name ?? '', one])) }],
+    ['x', { ...cluster, groups: new Map(groups.map((group) => [group.view?.name ?? '', group])) }],
   ])
-  expect(groupRows({ time: 1, clusters }).map((row) => [row.name, row.cared])).toEqual([
+  expect(getGroupRows({ time: 1, clusters }).map((row) => [row.name, row.acknowledged])).toEqual([
     ['b', false],
     ['c', false],
     ['a', true],

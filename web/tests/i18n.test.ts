@@ -3,30 +3,32 @@ import { expect, test } from 'vitest'
 
 type Texts = Record<string, string>
 
-function texts(language: string): Texts {
-  const made: Texts = {}
+function loadTexts(language: string): Texts {
+  const result: Texts = {}
   for (const file of readdirSync(`src/i18n/${language}`)) {
-    const read: Texts = JSON.parse(readFileSync(`src/i18n/${language}/${file}`, 'utf8'))
-    for (const [key, text] of Object.entries(read)) made[`${file.replace('.json', '')}.${key}`] = text
+    const entries: Texts = JSON.parse(readFileSync(`src/i18n/${language}/${file}`, 'utf8'))
+    for (const [key, text] of Object.entries(entries)) result[`${file.replace('.json', '')}.${key}`] = text
   }
-  return made
+  return result
 }
 
-const en = texts('en')
-const ko = texts('ko')
-const places = (text: string) => [...text.matchAll(/\{\{\w+\}\}/g)].map(([place]) => place).sort()
+const en = loadTexts('en')
+const ko = loadTexts('ko')
+const getPlaceholders = (text: string) =>
+  [...text.matchAll(/\{\{\w+\}\}/g)].map(([placeholder]) => placeholder).sort()
 
-test('each text is there in both languages', () => {
+test('every text exists in both languages', () => {
   // Korean has one form for every number.
   const expected = Object.keys(en).filter((key) => !key.endsWith('_one'))
   expect(Object.keys(ko).sort()).toEqual(expected.sort())
 })
 
-test('a translation fills in the same names and numbers', () => {
-  for (const [key, text] of Object.entries(ko)) expect(places(text), key).toEqual(places(en[key] ?? ''))
+test('a translation has the same placeholders as the English text', () => {
+  for (const [key, text] of Object.entries(ko))
+    expect(getPlaceholders(text), key).toEqual(getPlaceholders(en[key] ?? ''))
 })
 
-test('each text that the code names is there', () => {
+test('every text key in the code exists', () => {
   const missing: string[] = []
   for (const file of readdirSync('src', { recursive: true, encoding: 'utf8' })) {
     if (!/\.tsx?$/.test(file)) continue

@@ -1,12 +1,12 @@
 import { create } from '@bufbuild/protobuf'
 import { expect, test } from 'vitest'
 import { NodeViewSchema } from '../src/generated/hasys/v1/api_pb'
-import { looksOn } from '../src/state/monitors'
-import { heartbeats } from '../src/state/networks'
+import { getMonitorNodes } from '../src/state/monitors'
+import { getHeartbeatPairs } from '../src/state/networks'
 
 const at = (seconds: number) => ({ seconds: BigInt(seconds), nanos: 0 })
 
-test('each pair of nodes is told network by network, with the beginning of a fault', () => {
+test('each pair of nodes reports every network, with the start time of a fault', () => {
   const nodes = [
     create(NodeViewSchema, { name: 'w', role: 'Witness', state: 'Ready', addresses: ['10.0.0.3'] }),
     create(NodeViewSchema, {
@@ -27,21 +27,21 @@ test('each pair of nodes is told network by network, with the beginning of a fau
       ],
     }),
   ]
-  const told = heartbeats(nodes).map(({ nodes: names, ways }) => [
+  const summary = getHeartbeatPairs(nodes).map(({ nodes: names, paths }) => [
     names.join(' '),
-    ...ways.map((way) => `${way.state} ${way.since?.seconds ?? ''}`.trim()),
+    ...paths.map((path) => `${path.state} ${path.since?.seconds ?? ''}`.trim()),
   ])
-  expect(told).toEqual([
+  expect(summary).toEqual([
     ['n1 n2', 'well', 'silent 50'],
     ['n1 w', 'small 70'],
     ['n2 w', 'unknown'],
   ])
 })
 
-test('a monitor looks where it is told to; on every node when nobody has the group', () => {
+test('a monitor runs on its configured nodes, or on all nodes if the group is not running', () => {
   const nodes = ['n1', 'n2', 'n3']
-  expect(looksOn(undefined, nodes, 'n2')).toEqual(['n2'])
-  expect(looksOn('Standby', nodes, 'n2')).toEqual(['n1', 'n3'])
-  expect(looksOn('All', nodes, 'n2')).toEqual(nodes)
-  expect(looksOn('Active', nodes, '')).toEqual(nodes)
+  expect(getMonitorNodes(undefined, nodes, 'n2')).toEqual(['n2'])
+  expect(getMonitorNodes('Standby', nodes, 'n2')).toEqual(['n1', 'n3'])
+  expect(getMonitorNodes('All', nodes, 'n2')).toEqual(nodes)
+  expect(getMonitorNodes('Active', nodes, '')).toEqual(nodes)
 })

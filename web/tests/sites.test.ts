@@ -2,16 +2,20 @@ import { create } from '@bufbuild/protobuf'
 import { expect, test } from 'vitest'
 import { GroupNewsSchema } from '../src/generated/hasys/manager/v1/manager_pb'
 import { NodeViewSchema } from '../src/generated/hasys/v1/api_pb'
-import { sitesOf } from '../src/state/sites'
+import { getSites } from '../src/state/sites'
 
-const node = (name: string, site: string, state: string) =>
+const makeNode = (name: string, site: string, state: string) =>
   [name, create(NodeViewSchema, { name, site, state })] as const
 
-test('a site that is silent may still serve what ran there last', () => {
-  const nodes = new Map([node('n1', '', 'Lost'), node('n2', '', 'Lost'), node('dr1', 'busan', 'Ready')])
+test('an unreachable site may still be running the groups last seen there', () => {
+  const nodes = new Map([
+    makeNode('n1', '', 'Lost'),
+    makeNode('n2', '', 'Lost'),
+    makeNode('dr1', 'busan', 'Ready'),
+  ])
   const groups = new Map([['web', create(GroupNewsSchema, { view: { name: 'web', active: 'n1' } })]])
-  expect(sitesOf({ nodes, groups })).toEqual([
-    { name: '', nodes: ['n1', 'n2'], silent: true, serves: ['web'] },
-    { name: 'busan', nodes: ['dr1'], silent: false, serves: [] },
+  expect(getSites({ nodes, groups })).toEqual([
+    { name: '', nodes: ['n1', 'n2'], unreachable: true, activeGroups: ['web'] },
+    { name: 'busan', nodes: ['dr1'], unreachable: false, activeGroups: [] },
   ])
 })

@@ -2,11 +2,11 @@ import { create } from '@bufbuild/protobuf'
 import { timestampFromMs } from '@bufbuild/protobuf/wkt'
 import { expect, test } from 'vitest'
 import { LiveSchema } from '../src/generated/hasys/manager/v1/manager_pb'
-import { after, isClosed, isSilent, NOTHING } from '../src/state/snapshot'
+import { applyMessage, EMPTY_SNAPSHOT, isAccessDenied, isUnreachable } from '../src/state/snapshot'
 
 const at = (time: number) => timestampFromMs(time)
-const first = after(
-  NOTHING,
+const initial = applyMessage(
+  EMPTY_SNAPSHOT,
   create(LiveSchema, {
     time: at(10_000),
     clusters: [
@@ -23,51 +23,52 @@ const first = after(
   }),
 )
 
-test('a difference changes what it names, and the rest stays the same object', () => {
-  const next = after(
-    first,
+test('an update changes only the parts it names, and the rest keeps its identity', () => {
+  const next = applyMessage(
+    initial,
     create(LiveSchema, {
       time: at(11_000),
       clusters: [{ id: 'a', name: 'plant', role: 'Viewer', nodes: [{ name: 'n1', state: 'Lost' }] }],
     }),
   )
-  const [was, is] = [first.clusters.get('a'), next.clusters.get('a')]
-  expect(is?.nodes.get('n1')?.state).toBe('Lost')
-  expect(is?.nodes.get('n2')).toBe(was?.nodes.get('n2'))
-  expect(is?.groups).toBe(was?.groups)
-  expect(is?.events).toBe(was?.events)
-  expect(is?.view).toBe(was?.view)
+  const [oldCluster, newCluster] = [initial.clusters.get('a'), next.clusters.get('a')]
+  expect(newCluster?.nodes.get('n1')?.state).toBe('Lost')
+  expect(newCluster?.nodes.get('n2')).toBe(oldCluster?.nodes.get('n2'))
+  expect(newCluster?.groups).toBe(oldCluster?.groups)
+  expect(newCluster?.events).toBe(oldCluster?.events)
+  expect(newCluster?.view).toBe(oldCluster?.view)
 })
 
-test('what is gone is gone', () => {
-  const less = after(
-    first,
+test('removed nodes, groups and clusters are dropped', () => {
+  const reduced = applyMessage(
+    initial,
     create(LiveSchema, { clusters: [{ id: 'a', role: 'Viewer', goneNodes: ['n2'], goneGroups: ['web'] }] }),
   )
-  expect([...(less.clusters.get('a')?.nodes.keys() ?? [])]).toEqual(['n1'])
-  expect(less.clusters.get('a')?.groups.size).toBe(0)
-  expect(after(less, create(LiveSchema, { gone: ['a'] })).clusters.size).toBe(0)
+  expect([...(reduced.clusters.get('a')?.nodes.keys() ?? [])]).toEqual(['n1'])
+  expect(reduced.clusters.get('a')?.groups.size).toBe(0)
+  expect(applyMessage(reduced, create(LiveSchema, { gone: ['a'] })).clusters.size).toBe(0)
 })
 
-test('a message without news leaves every cluster as it is', () => {
-  const next = after(first, create(LiveSchema, { time: at(12_000) }))
+test('a message without updates leaves all clusters unchanged', () => {
+  const next = applyMessage(initial, create(LiveSchema, { time: at(12_000) }))
   expect(next.time).toBe(12_000)
-  expect(next.clusters).toBe(first.clusters)
+  expect(next.clusters).toBe(initial.clusters)
 })
 
-test('a cluster is silent as soon as the manager says when it was heard last', () => {
-  const silent = (heard?: number) => {
-    const news = { id: 'a', role: 'Viewer', heard: heard === undefined ? undefined : at(heard) }
-    const cluster = after(first, create(LiveSchema, { clusters: [news] })).clusters.get('a')
-    return cluster && isSilent(cluster)
+test('a cluster is unreachable as soon as the manager reports when it was last seen', () => {
+  const checkUnreachable = (lastSeen?: number) => {
+    const update = { id: 'a', role: 'Viewer', heard: lastSeen === undefined ? undefined : at(lastSeen) }
+    const cluster = applyMessage(initial, create(LiveSchema, { clusters: [update] })).clusters.get('a')
+    return cluster && isUnreachable(cluster)
   }
-  expect([silent(), silent(7000), silent(0)]).toEqual([false, true, true])
+  expect([checkUnreachable(), checkUnreachable(7000), checkUnreachable(0)]).toEqual([false, true, true])
 })
 
-test('whoever loses his rights in a cluster keeps nothing that he saw of it', () => {
-  const cluster = after(first, create(LiveSchema, { clusters: [{ id: 'a', name: 'plant' }] })).clusters.get(
-    'a',
-  )
+test('cached data of a cluster is discarded when the user loses access', () => {
+  const cluster = applyMessage(
+    initial,
+    create(LiveSchema, { clusters: [{ id: 'a', name: 'plant' }] }),
+  ).clusters.get('a')
   expect([cluster?.name, cluster?.nodes.size, cluster?.groups.size, cluster?.events]).toEqual([
     'plant',
     0,
@@ -76,11 +77,11 @@ test('whoever loses his rights in a cluster keeps nothing that he saw of it', ()
   ])
 })
 
-test('a cluster of which this person may see nothing is closed, not silent', () => {
-  const picture = after(
-    NOTHING,
+test('a cluster that the user may not see counts as access denied, not as unreachable', () => {
+  const snapshot = applyMessage(
+    EMPTY_SNAPSHOT,
     create(LiveSchema, { time: at(10_000), clusters: [{ id: 'b', name: 'secret' }] }),
   )
-  const cluster = picture.clusters.get('b')
-  expect(cluster && [isClosed(cluster), isSilent(cluster)]).toEqual([true, false])
+  const cluster = snapshot.clusters.get('b')
+  expect(cluster && [isAccessDenied(cluster), isUnreachable(cluster)]).toEqual([true, false])
 })

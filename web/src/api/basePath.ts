@@ -1,2 +1,2 @@
 /** Where the addresses of the page begin: empty, or as in `/hasys` below the path of a reverse proxy. */
-export const ROOT = globalThis.document?.querySelector<HTMLMetaElement>('meta[name=root]')?.content ?? ''
+export const BASE_PATH = globalThis.document?.querySelector<HTMLMetaElement>('meta[name=root]')?.content ?? ''

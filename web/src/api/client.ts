@@ -9,12 +9,12 @@ import {
   toBinary,
 } from '@bufbuild/protobuf'
 import { type Refusal, RefusalSchema } from '../generated/hasys/manager/v1/manager_pb'
-import { ROOT } from './basePath'
+import { BASE_PATH } from './basePath'
 
-const FORM = 'application/protobuf'
+const CONTENT_TYPE = 'application/protobuf'
 
 /** A call that was answered with a no, or with nothing. `message` is a sentence for people, in English. */
-export class Refused extends Error {
+export class ApiError extends Error {
   constructor(
     readonly code: string,
     message: string,
@@ -25,63 +25,64 @@ export class Refused extends Error {
 }
 
 let token = ''
-let whenLoggedOut = async () => false
+let loggedOutHandler = async () => false
 
 /** The token of the visitor: every call but the first ones needs it. */
-export function useToken(given: string) {
-  token = given
+export function setToken(newToken: string) {
+  token = newToken
 }
 
 /** What to do when the manager says that the session is over. True: the same person is in again, by another tab. */
-export function onLoggedOut(act: () => Promise<boolean>) {
-  whenLoggedOut = act
+export function onLoggedOut(handler: () => Promise<boolean>) {
+  loggedOutHandler = handler
 }
 
 /** Ask the manager: `ask(Door.method.look, {})`. With the id of a cluster: ask that, with the person's rights. */
-export async function ask<I extends DescMessage, O extends DescMessage>(
+export async function rpc<I extends DescMessage, O extends DescMessage>(
   method: DescMethodUnary<I, O>,
   request: MessageInitShape<I>,
   cluster?: string,
 ): Promise<MessageShape<O>> {
   const service = `${method.parent.typeName}/${method.name}`
   const path =
-    ROOT +
+    BASE_PATH +
     (cluster === undefined ? `/api/${service}` : `/api/clusters/${encodeURIComponent(cluster)}/${service}`)
   const body = toBinary(method.input, create(method.input, request)) as Uint8Array<ArrayBuffer>
-  const call = () => {
-    const headers: Record<string, string> = { 'Content-Type': FORM }
+  const send = () => {
+    const headers: Record<string, string> = { 'Content-Type': CONTENT_TYPE }
     if (token) headers['Hasys-Token'] = token
-    return answered(method, fetch(path, { method: 'POST', headers, body, credentials: 'same-origin' }))
+    return readResponse(method, fetch(path, { method: 'POST', headers, body, credentials: 'same-origin' }))
   }
   try {
-    return await call()
+    return await send()
   } catch (error) {
-    if (error instanceof Refused && error.code === 'unauthenticated' && (await whenLoggedOut())) return call()
+    if (error instanceof ApiError && error.code === 'unauthenticated' && (await loggedOutHandler()))
+      return send()
     throw error
   }
 }
 
 /** What a call that is under way gives. */
-export async function answered<I extends DescMessage, O extends DescMessage>(
+export async function readResponse<I extends DescMessage, O extends DescMessage>(
   method: DescMethodUnary<I, O>,
-  call: Promise<Response>,
+  pending: Promise<Response>,
 ): Promise<MessageShape<O>> {
-  let answer: Response
+  let response: Response
   let bytes: Uint8Array
   try {
-    answer = await call
-    bytes = new Uint8Array(await answer.arrayBuffer())
+    response = await pending
+    bytes = new Uint8Array(await response.arrayBuffer())
   } catch {
-    throw new Refused('unreached', 'the manager does not answer')
+    throw new ApiError('unreached', 'the manager does not answer')
   }
-  if (answer.ok) return fromBinary(method.output, bytes)
-  throw refusal(answer, bytes)
+  if (response.ok) return fromBinary(method.output, bytes)
+  throw toApiError(response, bytes)
 }
 
-function refusal(answer: Response, bytes: Uint8Array): Refused {
-  if (answer.headers.get('Content-Type')?.startsWith(FORM)) {
-    const told = fromBinary(RefusalSchema, bytes)
-    return new Refused(told.code, told.message, told)
+function toApiError(response: Response, bytes: Uint8Array): ApiError {
+  if (response.headers.get('Content-Type')?.startsWith(CONTENT_TYPE)) {
+    const details = fromBinary(RefusalSchema, bytes)
+    return new ApiError(details.code, details.message, details)
   }
-  return new Refused('unknown', `the manager answered with status ${answer.status}`)
+  return new ApiError('unknown', `the manager answered with status ${response.status}`)
 }

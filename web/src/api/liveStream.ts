@@ -1,82 +1,82 @@
 // The stream of /api/live: opened again whenever it ends or falls silent.
 import type { Live } from '../generated/hasys/manager/v1/manager_pb'
-import { ROOT } from './basePath'
-import { read, takeStream } from './preload'
+import { BASE_PATH } from './basePath'
+import { decodeLiveMessage, takePreloadedStream } from './preload'
 
 /** One comes each second. After so many milliseconds without any the stream counts as dead. */
-export const DEAD = 5000
-const FIRST_PAUSE = 300
-const LONGEST_PAUSE = 5000
+export const IDLE_TIMEOUT_MS = 5000
+const INITIAL_BACKOFF_MS = 300
+const MAX_BACKOFF_MS = 5000
 /** The manager closes with it when the session is over. */
-const ENDED = 4401
+const SESSION_ENDED_CODE = 4401
 
-export interface Listener {
+export interface StreamListener {
   /** `first`: it has everything; forget what was known. */
-  heard(message: Live, first: boolean): void
-  ended(): void
+  onMessage(message: Live, isFirst: boolean): void
+  onSessionEnded(): void
 }
 
 /** Listen until the function that is returned is called. */
-export function listen(listener: Listener, address = liveAddress()): () => void {
+export function openLiveStream(listener: StreamListener, url = getLiveUrl()): () => void {
   let socket: WebSocket | undefined
   let timer: ReturnType<typeof setTimeout> | undefined
-  let pause = FIRST_PAUSE
-  let over = false
+  let backoff = INITIAL_BACKOFF_MS
+  let stopped = false
 
-  const later = (act: () => void, milliseconds: number) => {
+  const schedule = (callback: () => void, milliseconds: number) => {
     clearTimeout(timer)
-    timer = setTimeout(act, milliseconds)
+    timer = setTimeout(callback, milliseconds)
   }
-  const again = () => {
-    if (over) return
-    drop()
-    later(open, pause)
-    pause = Math.min(pause * 2, LONGEST_PAUSE)
+  const reconnect = () => {
+    if (stopped) return
+    disconnect()
+    schedule(connect, backoff)
+    backoff = Math.min(backoff * 2, MAX_BACKOFF_MS)
   }
-  const drop = () => {
+  const disconnect = () => {
     if (!socket) return
     socket.onmessage = socket.onclose = null
     socket.close()
     socket = undefined
   }
-  const open = () => {
-    const begun = takeStream()
-    let first = !begun?.begun
-    socket = begun?.socket ?? new WebSocket(address)
+  const connect = () => {
+    const preloaded = takePreloadedStream()
+    let isFirst = !preloaded?.firstMessageConsumed
+    socket = preloaded?.socket ?? new WebSocket(url)
     socket.binaryType = 'arraybuffer'
-    later(again, DEAD)
-    const hear = (data: ArrayBuffer) => {
-      listener.heard(read(data), first)
-      first = false
-      pause = FIRST_PAUSE
-      later(again, DEAD)
+    schedule(reconnect, IDLE_TIMEOUT_MS)
+    const handleMessage = (data: ArrayBuffer) => {
+      listener.onMessage(decodeLiveMessage(data), isFirst)
+      isFirst = false
+      backoff = INITIAL_BACKOFF_MS
+      schedule(reconnect, IDLE_TIMEOUT_MS)
     }
-    begun?.heard.forEach(hear)
-    socket.onmessage = (event) => hear(event.data)
+    preloaded?.messages.forEach(handleMessage)
+    socket.onmessage = (event) => handleMessage(event.data)
     socket.onclose = (event) => {
-      if (event.code === ENDED) {
-        over = true
+      if (event.code === SESSION_ENDED_CODE) {
+        stopped = true
         clearTimeout(timer)
-        listener.ended()
-      } else again()
+        listener.onSessionEnded()
+      } else reconnect()
     }
   }
   // A laptop that wakes up, or a cable that is back: no reason to wait.
-  const atOnce = () => {
-    if (over || socket?.readyState === WebSocket.OPEN) return
-    pause = FIRST_PAUSE
-    again()
+  const reconnectNow = () => {
+    if (stopped || socket?.readyState === WebSocket.OPEN) return
+    backoff = INITIAL_BACKOFF_MS
+    reconnect()
   }
-  window.addEventListener('online', atOnce)
-  open()
+  window.addEventListener('online', reconnectNow)
+  connect()
   return () => {
-    over = true
+    stopped = true
     clearTimeout(timer)
-    window.removeEventListener('online', atOnce)
-    drop()
+    window.removeEventListener('online', reconnectNow)
+    disconnect()
   }
 }
 
-function liveAddress(): string {
-  return `${location.protocol === 'http:' ? 'ws' : 'wss'}://${location.host}${ROOT}/api/live`
+function getLiveUrl(): string {
+  return `${location.protocol === 'http:' ? 'ws' : 'wss'}://${location.host}${BASE_PATH}/api/live`
 }

@@ -1,66 +1,75 @@
 // Somebody has seen what is wrong and takes care of it: who, when, and a word about it.
 import { Button, Popover, TextInput } from '@mantine/core'
-import Seen from '@tabler/icons-react/icons/IconUserCheck'
+import IconUserCheck from '@tabler/icons-react/icons/IconUserCheck'
 import { useMutation, useQueryClient } from '@tanstack/react-query'
 import { useState } from 'react'
-import { ask } from '../api/client'
+import { rpc } from '../api/client'
 import { type Acknowledgement, Acknowledgements } from '../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 
-interface AcknowledgeProps {
+interface AcknowledgeButtonProps {
   cluster: string
   /** Its name there; empty: the newest event that tells of trouble of the group. */
   event?: string
   group?: string
-  by?: Acknowledgement
-  may: boolean
+  acknowledgement?: Acknowledgement
+  allowed: boolean
 }
 
-export function Acknowledge({ cluster, event = '', group = '', by, may }: AcknowledgeProps) {
-  const { t, said, time, fullTime } = useWords()
-  const queries = useQueryClient()
+export function AcknowledgeButton({
+  cluster,
+  event = '',
+  group = '',
+  acknowledgement,
+  allowed,
+}: AcknowledgeButtonProps) {
+  const { t, localize, time, fullTime } = useI18n()
+  const queryClient = useQueryClient()
   const [open, setOpen] = useState(false)
-  const [word, setWord] = useState('')
-  const saving = useMutation({
-    mutationFn: (back: boolean) => {
-      const about = { cluster, event: by?.event || event, group, word }
-      return ask(back ? Acknowledgements.method.delete : Acknowledgements.method.put, about)
+  const [note, setNote] = useState('')
+  const mutation = useMutation({
+    mutationFn: (withdraw: boolean) => {
+      const request = { cluster, event: acknowledgement?.event || event, group, word: note }
+      return rpc(withdraw ? Acknowledgements.method.delete : Acknowledgements.method.put, request)
     },
     onSuccess: () => {
       setOpen(false)
-      setWord('')
-      return queries.invalidateQueries({ queryKey: ['past'] })
+      setNote('')
+      return queryClient.invalidateQueries({ queryKey: ['past'] })
     },
   })
-  if (!by?.person && !may) return null
+  if (!acknowledgement?.person && !allowed) return null
   return (
     <Popover opened={open} onChange={setOpen} position="bottom-start" width={300} withArrow trapFocus>
       <Popover.Target>
         <Button
           size="compact-xs"
-          variant={by?.person ? 'light' : 'default'}
-          leftSection={<Seen size={14} />}
+          variant={acknowledgement?.person ? 'light' : 'default'}
+          leftSection={<IconUserCheck size={14} />}
           onClick={() => setOpen(!open)}
-          title={by?.person ? fullTime(by.time) : undefined}
+          title={acknowledgement?.person ? fullTime(acknowledgement.time) : undefined}
         >
-          {by?.person
-            ? t(by.word ? 'acknowledge.byWord' : 'acknowledge.by', { name: by.person, word: by.word })
+          {acknowledgement?.person
+            ? t(acknowledgement.word ? 'acknowledge.byWord' : 'acknowledge.by', {
+                name: acknowledgement.person,
+                word: acknowledgement.word,
+              })
             : t('acknowledge.do')}
         </Button>
       </Popover.Target>
       <Popover.Dropdown>
-        {by?.person ? (
+        {acknowledgement?.person ? (
           <div className="stack">
             <p className="small">
-              {t('acknowledge.since', { name: by.person, time: time(by.time) })}
-              {by.word && ` ${by.word}`}
+              {t('acknowledge.since', { name: acknowledgement.person, time: time(acknowledgement.time) })}
+              {acknowledgement.word && ` ${acknowledgement.word}`}
             </p>
-            {may && (
+            {allowed && (
               <Button
                 size="xs"
                 variant="default"
-                loading={saving.isPending}
-                onClick={() => saving.mutate(true)}
+                loading={mutation.isPending}
+                onClick={() => mutation.mutate(true)}
               >
                 {t('acknowledge.back')}
               </Button>
@@ -69,27 +78,27 @@ export function Acknowledge({ cluster, event = '', group = '', by, may }: Acknow
         ) : (
           <form
             className="stack"
-            onSubmit={(submitted) => {
-              submitted.preventDefault()
-              saving.mutate(false)
+            onSubmit={(submitEvent) => {
+              submitEvent.preventDefault()
+              mutation.mutate(false)
             }}
           >
             <TextInput
               label={t('acknowledge.word')}
               description={t('acknowledge.hint')}
               maxLength={200}
-              value={word}
-              onChange={(typed) => setWord(typed.currentTarget.value)}
+              value={note}
+              onChange={(changeEvent) => setNote(changeEvent.currentTarget.value)}
               autoComplete="off"
             />
-            <Button type="submit" size="xs" loading={saving.isPending}>
+            <Button type="submit" size="xs" loading={mutation.isPending}>
               {t('acknowledge.do')}
             </Button>
           </form>
         )}
-        {saving.error && (
+        {mutation.error && (
           <p className="warn small" role="alert">
-            {said(saving.error.message)}
+            {localize(mutation.error.message)}
           </p>
         )}
       </Popover.Dropdown>

@@ -2,70 +2,77 @@ import { timestampFromMs } from '@bufbuild/protobuf/wkt'
 import { Alert, Button, Checkbox, Radio, TextInput } from '@mantine/core'
 import { keepPreviousData, useMutation, useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
-import { ask } from '../api/client'
+import { rpc } from '../api/client'
 import { type GroupForecast, Operations, WhatIf, type WhatIfResponse } from '../generated/hasys/v1/api_pb'
-import { useWords } from '../i18n/format'
-import { accepting, commandOf, type Offer, type Spec, subjectOf } from '../state/actions'
+import { useI18n } from '../i18n/format'
+import {
+  type Action,
+  getActionSubject,
+  type OperationInit,
+  setRiskAccepted,
+  toCommandLine,
+} from '../state/actions'
 import type { Cluster } from '../state/snapshot'
-import { instant, useZone } from '../state/timeZone'
+import { parseLocalTime, useTimeZone } from '../state/timeZone'
 import classes from './ActionForm.module.css'
-import { Typed } from './ShellCommand'
+import { ShellCommand } from './ShellCommand'
 
-interface AskProps {
+interface ActionFormProps {
   cluster: Cluster
-  offer: Offer
+  action: Action
   /** May the person do it here? Else the page shows the command for somebody who may. */
   allowed: boolean
-  begun: (operation: string) => void
-  close: () => void
+  onStarted: (operation: string) => void
+  onClose: () => void
 }
 
 /** The question before anything is done, with what would follow. */
-export function Ask({ cluster, offer, allowed, begun, close }: AskProps) {
-  const { t, said } = useWords()
-  const [choice, setChoice] = useState(offer.choices?.[0] ?? '')
+export function ActionForm({ cluster, action, allowed, onStarted, onClose }: ActionFormProps) {
+  const { t, localize } = useI18n()
+  const [choice, setChoice] = useState(action.choices?.[0] ?? '')
   const [reason, setReason] = useState('')
-  const [typed, setTyped] = useState('')
-  const [when, setWhen] = useState('')
-  const zone = useZone()
+  const [confirmation, setConfirmation] = useState('')
+  const [scheduledTime, setScheduledTime] = useState('')
+  const zone = useTimeZone()
   const [requestId] = useState(() => crypto.randomUUID()) // a double click is one operation
-  const time = offer.time && when && { [offer.time]: timestampFromMs(instant(when, zone)) }
+  const time = action.time &&
+    scheduledTime && { [action.time]: timestampFromMs(parseLocalTime(scheduledTime, zone)) }
   const [accepted, setAccepted] = useState<readonly string[]>([])
-  const spec: Spec = {
-    ...offer.spec,
-    ...(offer.field && { [offer.field]: choice }),
+  const spec: OperationInit = {
+    ...action.spec,
+    ...(action.field && { [action.field]: choice }),
     ...time,
-    ...Object.fromEntries(accepted.map((one) => [one, true])),
+    ...Object.fromEntries(accepted.map((risk) => [risk, true])),
   }
   const forecast = useQuery({
-    queryKey: ['what-if', cluster.id, offer.name, subjectOf(offer), choice, when, accepted],
-    queryFn: () => ask(WhatIf.method.ask, { event: { case: 'operation', value: spec } }, cluster.id),
+    queryKey: ['what-if', cluster.id, action.name, getActionSubject(action), choice, scheduledTime, accepted],
+    queryFn: () => rpc(WhatIf.method.ask, { event: { case: 'operation', value: spec } }, cluster.id),
     refetchInterval: 3000,
     placeholderData: keepPreviousData,
     gcTime: 0,
     retry: false,
   })
-  const begin = useMutation({
-    mutationFn: () => ask(Operations.method.create, { spec: { ...spec, reason }, requestId }, cluster.id),
-    onSuccess: (operation) => begun(operation.metadata?.name ?? ''),
+  const startMutation = useMutation({
+    mutationFn: () => rpc(Operations.method.create, { spec: { ...spec, reason }, requestId }, cluster.id),
+    onSuccess: (operation) => onStarted(operation.metadata?.name ?? ''),
   })
-  const subject = subjectOf(offer)
-  const danger = offer.typed !== undefined
+  const subject = getActionSubject(action)
+  const isDangerous = action.confirmationText !== undefined
   return (
     <form
       className="stack"
       onSubmit={(event) => {
         event.preventDefault()
-        begin.mutate()
+        startMutation.mutate()
       }}
     >
-      <p>{t(`offer.${offer.name}Ask`, { name: subject, node: choice })}</p>
-      {danger && <Alert color="red">{t(`offer.${offer.name}Danger`, { name: subject })}</Alert>}
-      {offer.choices && offer.choices.length > 1 && (
-        <Choices
-          offer={offer}
+      <p>{t(`offer.${action.name}Ask`, { name: subject, node: choice })}</p>
+      {isDangerous && <Alert color="red">{t(`offer.${action.name}Danger`, { name: subject })}</Alert>}
+      {action.choices && action.choices.length > 1 && (
+        <ChoiceList
+          action={action}
           choice={choice}
-          choose={(node) => {
+          onSelect={(node) => {
             setChoice(node)
             setAccepted([])
           }}
@@ -73,25 +80,25 @@ export function Ask({ cluster, offer, allowed, begun, close }: AskProps) {
           subject={subject}
         />
       )}
-      <Forecast answer={forecast.data} trouble={forecast.error?.message} />
-      {needed(accepted, forecast.data?.needs).map((one) => (
+      <Forecast response={forecast.data} error={forecast.error?.message} />
+      {getRisksToShow(accepted, forecast.data?.needs).map((risk) => (
         <Checkbox
-          key={one}
+          key={risk}
           color="red"
-          label={t(`offer.${one}`, { node: choice })}
-          checked={accepted.includes(one)}
-          onChange={(event) => setAccepted(accepting(accepted, one, event.currentTarget.checked))}
+          label={t(`offer.${risk}`, { node: choice })}
+          checked={accepted.includes(risk)}
+          onChange={(event) => setAccepted(setRiskAccepted(accepted, risk, event.currentTarget.checked))}
         />
       ))}
       {allowed ? (
         <>
-          {offer.time && (
+          {action.time && (
             <TextInput
               type="datetime-local"
-              label={t(`offer.${offer.time}`)}
-              description={t(`offer.${offer.time}Hint`, { zone })}
-              value={when}
-              onChange={(event) => setWhen(event.currentTarget.value)}
+              label={t(`offer.${action.time}`)}
+              description={t(`offer.${action.time}Hint`, { zone })}
+              value={scheduledTime}
+              onChange={(event) => setScheduledTime(event.currentTarget.value)}
             />
           )}
           <TextInput
@@ -101,68 +108,70 @@ export function Ask({ cluster, offer, allowed, begun, close }: AskProps) {
             maxLength={256}
             onChange={(event) => setReason(event.currentTarget.value)}
           />
-          {danger && (
+          {isDangerous && (
             <TextInput
-              label={t('offer.type', { word: offer.typed })}
-              value={typed}
+              label={t('offer.type', { word: action.confirmationText })}
+              value={confirmation}
               autoComplete="off"
-              onChange={(event) => setTyped(event.currentTarget.value)}
+              onChange={(event) => setConfirmation(event.currentTarget.value)}
             />
           )}
-          {begin.error && (
+          {startMutation.error && (
             <Alert color="red" role="alert">
-              {said(begin.error.message)}
+              {localize(startMutation.error.message)}
             </Alert>
           )}
           <div className={classes.buttons}>
-            <Button variant="default" onClick={close}>
+            <Button variant="default" onClick={onClose}>
               {t('offer.no')}
             </Button>
             <Button
               type="submit"
-              color={danger ? 'red' : undefined}
-              loading={begin.isPending}
-              disabled={forecast.data?.refused || (danger && typed.trim() !== offer.typed)}
+              color={isDangerous ? 'red' : undefined}
+              loading={startMutation.isPending}
+              disabled={
+                forecast.data?.refused || (isDangerous && confirmation.trim() !== action.confirmationText)
+              }
             >
-              {t(`offer.${offer.name}`)}
+              {t(`offer.${action.name}`)}
             </Button>
           </div>
         </>
       ) : (
-        <Command text={commandOf(spec)} />
+        <CommandFallback text={toCommandLine(spec)} />
       )}
     </form>
   )
 }
 
 /** What has been accepted, and what the cluster asks for next. */
-function needed(accepted: readonly string[], next = ''): readonly string[] {
+function getRisksToShow(accepted: readonly string[], next = ''): readonly string[] {
   return !next || accepted.includes(next) ? accepted : [...accepted, next]
 }
 
-interface ChoicesProps {
-  offer: Offer
+interface ChoiceListProps {
+  action: Action
   choice: string
-  choose: (choice: string) => void
+  onSelect: (choice: string) => void
   forecast?: WhatIfResponse
   subject: string
 }
 
 /** Where to, or what of it; beside each node what speaks against it. */
-function Choices({ offer, choice, choose, forecast, subject }: ChoicesProps) {
-  const { t, said } = useWords()
-  const about = forecast?.groups.find((one) => one.name === subject)
+function ChoiceList({ action, choice, onSelect, forecast, subject }: ChoiceListProps) {
+  const { t, localize } = useI18n()
+  const groupForecast = forecast?.groups.find((group) => group.name === subject)
   return (
-    <Radio.Group label={t(`offer.${offer.field}`)} value={choice} onChange={choose}>
+    <Radio.Group label={t(`offer.${action.field}`)} value={choice} onChange={onSelect}>
       <div className={classes.choices}>
-        {offer.choices?.map((one) => {
-          const against = about?.obstacles[one] || about?.gates[one]
+        {action.choices?.map((option) => {
+          const obstacle = groupForecast?.obstacles[option] || groupForecast?.gates[option]
           return (
             <Radio
-              key={one}
-              value={one}
-              label={one || t(`offer.${offer.field}Any`)}
-              description={against && <span className="warn">{said(against)}</span>}
+              key={option}
+              value={option}
+              label={option || t(`offer.${action.field}Any`)}
+              description={obstacle && <span className="warn">{localize(obstacle)}</span>}
             />
           )
         })}
@@ -172,34 +181,34 @@ function Choices({ offer, choice, choose, forecast, subject }: ChoicesProps) {
 }
 
 /** What would follow, as the cluster itself foresees it. */
-function Forecast({ answer, trouble }: { answer?: WhatIfResponse; trouble?: string }) {
-  const { t, said } = useWords()
-  if (!answer)
+function Forecast({ response, error }: { response?: WhatIfResponse; error?: string }) {
+  const { t, localize } = useI18n()
+  if (!response)
     return (
       <p className="quiet small">
-        {trouble ? t('offer.unforeseen', { why: said(trouble) }) : t('frame.loading')}
+        {error ? t('offer.unforeseen', { why: localize(error) }) : t('frame.loading')}
       </p>
     )
-  if (answer.refused)
+  if (response.refused)
     return (
       <Alert color="orange" title={t('offer.refused')}>
-        {said(answer.message)}
+        {localize(response.message)}
       </Alert>
     )
   return (
     <div className={classes.forecast} aria-live="polite">
       <b>{t('offer.then')}</b>
-      {answer.message && <p>{said(answer.message)}</p>}
-      {answer.groups.map((group) => (
-        <Change key={group.name} group={group} />
+      {response.message && <p>{localize(response.message)}</p>}
+      {response.groups.map((group) => (
+        <GroupChange key={group.name} group={group} />
       ))}
-      {!answer.groups.length && !answer.message && <p>{t('offer.nothingMoves')}</p>}
+      {!response.groups.length && !response.message && <p>{t('offer.nothingMoves')}</p>}
     </div>
   )
 }
 
-function Change({ group }: { group: GroupForecast }) {
-  const { t, said, duration } = useWords()
+function GroupChange({ group }: { group: GroupForecast }) {
+  const { t, localize, duration } = useI18n()
   const moves = group.node !== group.target
   const times = [
     group.expected && t('offer.expected', { time: duration(group.expected) }),
@@ -214,19 +223,21 @@ function Change({ group }: { group: GroupForecast }) {
           : t('offer.stays', { node: group.node || t('overview.nobody') })}
       </p>
       {moves && times.length > 0 && <p>{t('offer.outage', { times: times.join(', ') })}</p>}
-      {group.reason && <p className={moves && group.target ? undefined : 'warn'}>{said(group.reason)}</p>}
-      {group.alone && group.target && <p className="warn">{t('offer.alone', { why: said(group.alone) })}</p>}
+      {group.reason && <p className={moves && group.target ? undefined : 'warn'}>{localize(group.reason)}</p>}
+      {group.alone && group.target && (
+        <p className="warn">{t('offer.alone', { why: localize(group.alone) })}</p>
+      )}
     </div>
   )
 }
 
 /** For somebody who may not do it here. */
-function Command({ text }: { text: string }) {
-  const { t } = useWords()
+function CommandFallback({ text }: { text: string }) {
+  const { t } = useI18n()
   return (
     <div>
       <p>{t('offer.command')}</p>
-      <Typed text={text} />
+      <ShellCommand text={text} />
     </div>
   )
 }

@@ -1,59 +1,59 @@
 // Doing something: what would follow, the yes, each step as it happens, and an end that nobody can overlook.
 import { Button, Menu, Modal } from '@mantine/core'
-import More from '@tabler/icons-react/icons/IconDots'
+import IconDots from '@tabler/icons-react/icons/IconDots'
 import { useState } from 'react'
-import { useWords } from '../i18n/format'
-import { type Offer, USUAL } from '../state/actions'
-import type { Rights } from '../state/permissions'
+import { useI18n } from '../i18n/format'
+import { type Action, PRIMARY_ACTIONS } from '../state/actions'
+import type { UserPermissions } from '../state/permissions'
 import type { Cluster } from '../state/snapshot'
-import { Ask } from './ActionForm'
-import { Progress } from './OperationProgress'
+import { ActionForm } from './ActionForm'
+import { OperationProgress } from './OperationProgress'
 
-interface ActProps {
+interface ActionMenuProps {
   cluster: Cluster
-  offers: Offer[]
-  rights: Rights
+  actions: Action[]
+  permissions: UserPermissions
 }
 
 /** A button for what most people want now, and a menu with the rest; forced ones stand apart. */
-export function Act({ cluster, offers, rights }: ActProps) {
-  const { t } = useWords()
-  const [open, setOpen] = useState<Offer>()
-  const allowed = offers.filter((one) => rights.operate && !one.administrator)
-  const others = offers.filter((one) => one.administrator)
-  const first = allowed[0] && USUAL.includes(allowed[0].name) ? allowed[0] : undefined
-  const rest = allowed.filter((one) => one !== first)
+export function ActionMenu({ cluster, actions, permissions }: ActionMenuProps) {
+  const { t } = useI18n()
+  const [openAction, setOpenAction] = useState<Action>()
+  const permitted = actions.filter((action) => permissions.operate && !action.adminOnly)
+  const adminActions = actions.filter((action) => action.adminOnly)
+  const primary = permitted[0] && PRIMARY_ACTIONS.includes(permitted[0].name) ? permitted[0] : undefined
+  const secondary = permitted.filter((action) => action !== primary)
   return (
     <div className="row">
-      {first && <Button onClick={() => setOpen(first)}>{t(`offer.${first.name}`)}</Button>}
-      {rest.length + others.length > 0 && (
+      {primary && <Button onClick={() => setOpenAction(primary)}>{t(`offer.${primary.name}`)}</Button>}
+      {secondary.length + adminActions.length > 0 && (
         <Menu position="bottom-end" width={260}>
           <Menu.Target>
-            <Button variant="default" leftSection={<More size={18} />}>
+            <Button variant="default" leftSection={<IconDots size={18} />}>
               {t('offer.more')}
             </Button>
           </Menu.Target>
           <Menu.Dropdown>
-            {rest.map((one) => (
-              <Menu.Item key={one.name} onClick={() => setOpen(one)}>
-                {t(`offer.${one.name}`)}
+            {secondary.map((action) => (
+              <Menu.Item key={action.name} onClick={() => setOpenAction(action)}>
+                {t(`offer.${action.name}`)}
               </Menu.Item>
             ))}
-            {others.length > 0 && <Menu.Label>{t('offer.emergency')}</Menu.Label>}
-            {others.map((one) => (
-              <Menu.Item key={one.name} c="var(--bad)" onClick={() => setOpen(one)}>
-                {t(`offer.${one.name}`)}
+            {adminActions.length > 0 && <Menu.Label>{t('offer.emergency')}</Menu.Label>}
+            {adminActions.map((action) => (
+              <Menu.Item key={action.name} c="var(--bad)" onClick={() => setOpenAction(action)}>
+                {t(`offer.${action.name}`)}
               </Menu.Item>
             ))}
           </Menu.Dropdown>
         </Menu>
       )}
-      {open && (
-        <Doing
+      {openAction && (
+        <ActionDialog
           cluster={cluster}
-          offer={open}
-          allowed={open.administrator ? rights.administrate : rights.operate}
-          close={() => setOpen(undefined)}
+          action={openAction}
+          allowed={openAction.adminOnly ? permissions.administer : permissions.operate}
+          onClose={() => setOpenAction(undefined)}
         />
       )}
     </div>
@@ -61,34 +61,46 @@ export function Act({ cluster, offers, rights }: ActProps) {
 }
 
 /** The question, and then how it goes. */
-export function Doing({
+export function ActionDialog({
   cluster,
-  offer,
+  action,
   allowed,
-  close,
+  onClose,
 }: {
   cluster: Cluster
-  offer: Offer
+  action: Action
   allowed: boolean
-  close: () => void
+  onClose: () => void
 }) {
-  const { t } = useWords()
+  const { t } = useI18n()
   const [operation, setOperation] = useState('')
-  const [first] = useState(() => cluster.events.at(-1)?.metadata?.name ?? '')
+  const [lastEventName] = useState(() => cluster.events.at(-1)?.metadata?.name ?? '')
   return (
     <Modal
       opened
-      onClose={close}
-      title={t(`offer.${offer.name}`)}
+      onClose={onClose}
+      title={t(`offer.${action.name}`)}
       size="lg"
       closeButtonProps={{ 'aria-label': t('offer.close') }}
       closeOnClickOutside={false}
       styles={{ title: { fontWeight: 650, fontSize: '1.125rem' } }}
     >
       {operation ? (
-        <Progress cluster={cluster} offer={offer} operation={operation} after={first} close={close} />
+        <OperationProgress
+          cluster={cluster}
+          action={action}
+          operation={operation}
+          afterEvent={lastEventName}
+          onClose={onClose}
+        />
       ) : (
-        <Ask cluster={cluster} offer={offer} allowed={allowed} begun={setOperation} close={close} />
+        <ActionForm
+          cluster={cluster}
+          action={action}
+          allowed={allowed}
+          onStarted={setOperation}
+          onClose={onClose}
+        />
       )}
     </Modal>
   )

@@ -1,20 +1,20 @@
 import { Alert, Button, Modal, Textarea } from '@mantine/core'
 import { useDisclosure } from '@mantine/hooks'
-import Plus from '@tabler/icons-react/icons/IconPlus'
+import IconPlus from '@tabler/icons-react/icons/IconPlus'
 import { useMutation } from '@tanstack/react-query'
 import { useState } from 'react'
-import { ask } from '../api/client'
+import { rpc } from '../api/client'
 import { Clusters } from '../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../i18n/format'
-import { Typed } from './ShellCommand'
+import { useI18n } from '../i18n/format'
+import { ShellCommand } from './ShellCommand'
 
 /** One command on a node, and what it prints pasted here. */
 export function AddCluster() {
-  const { t, said } = useWords()
-  const [open, { open: begin, close }] = useDisclosure()
+  const { t, localize } = useI18n()
+  const [open, { open: openDialog, close }] = useDisclosure()
   const [token, setToken] = useState('')
-  const add = useMutation({
-    mutationFn: () => ask(Clusters.method.add, { token: token.trim() }),
+  const addMutation = useMutation({
+    mutationFn: () => rpc(Clusters.method.add, { token: token.trim() }),
     onSuccess: () => {
       setToken('')
       close()
@@ -22,7 +22,7 @@ export function AddCluster() {
   })
   return (
     <>
-      <Button leftSection={<Plus size={18} />} onClick={begin}>
+      <Button leftSection={<IconPlus size={18} />} onClick={openDialog}>
         {t('clusters.add')}
       </Button>
       <Modal
@@ -36,12 +36,12 @@ export function AddCluster() {
           className="stack"
           onSubmit={(event) => {
             event.preventDefault()
-            add.mutate()
+            addMutation.mutate()
           }}
         >
           <div>
             <p>{t('clusters.type')}</p>
-            <Typed text="hasys manager invite" />
+            <ShellCommand text="hasys manager invite" />
           </div>
           <Textarea
             label={t('clusters.paste')}
@@ -52,14 +52,14 @@ export function AddCluster() {
             autoComplete="off"
             spellCheck={false}
           />
-          {add.error && (
+          {addMutation.error && (
             <Alert color="red" role="alert">
-              {said(add.error.message)}
+              {localize(addMutation.error.message)}
             </Alert>
           )}
           <Button
             type="submit"
-            loading={add.isPending}
+            loading={addMutation.isPending}
             disabled={!token.trim()}
             style={{ alignSelf: 'flex-end' }}
           >

@@ -1,12 +1,12 @@
 import { Select } from '@mantine/core'
 import { useState } from 'react'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import { Panel } from './Panel'
-import { Typed } from './ShellCommand'
+import { ShellCommand } from './ShellCommand'
 
 /** What only an administrator's certificate may do: the command to type on a node. `commands`: by the name of its text. */
-export function OnANode({ commands }: { commands: Record<string, string> }) {
-  const { t } = useWords()
+export function AdminCommands({ commands }: { commands: Record<string, string> }) {
+  const { t } = useI18n()
   const names = Object.keys(commands)
   const [name, setName] = useState(names[0] ?? '')
   return (
@@ -18,7 +18,7 @@ export function OnANode({ commands }: { commands: Record<string, string> }) {
         onChange={(value) => value && setName(value)}
         allowDeselect={false}
       />
-      <Typed text={commands[name] ?? ''} />
+      <ShellCommand text={commands[name] ?? ''} />
     </Panel>
   )
 }

@@ -1,43 +1,43 @@
 import { Select } from '@mantine/core'
-import Folder from '@tabler/icons-react/icons/IconFolder'
+import IconFolder from '@tabler/icons-react/icons/IconFolder'
 import { useMemo } from 'react'
-import { useWords } from '../i18n/format'
-import { folders } from '../state/businessGroups'
+import { useI18n } from '../i18n/format'
+import { listBusinessGroups } from '../state/businessGroups'
 import type { GroupRow } from '../state/health'
-import { Dot } from './Health'
+import { HealthDot } from './Health'
 
-const STEP = 16
+const INDENT_PX = 16
 
-interface BusinessGroupsProps {
+interface BusinessGroupSelectProps {
   rows: readonly GroupRow[]
-  chosen: string
-  choose: (path: string) => void
+  selected: string
+  onSelect: (path: string) => void
 }
 
 /** The tree of business groups, to choose one of them. Nothing where no group has a label for it. */
-export function BusinessGroups({ rows, chosen, choose }: BusinessGroupsProps) {
-  const { t } = useWords()
-  const tree = useMemo(() => new Map(folders(rows).map((one) => [one.path, one])), [rows])
-  if (!tree.size && !chosen) return null
-  const paths = chosen && !tree.has(chosen) ? [...tree.keys(), chosen] : [...tree.keys()]
+export function BusinessGroupSelect({ rows, selected, onSelect }: BusinessGroupSelectProps) {
+  const { t } = useI18n()
+  const tree = useMemo(() => new Map(listBusinessGroups(rows).map((entry) => [entry.path, entry])), [rows])
+  if (!tree.size && !selected) return null
+  const paths = selected && !tree.has(selected) ? [...tree.keys(), selected] : [...tree.keys()]
   return (
     <Select
       aria-label={t('overview.business')}
       placeholder={t('overview.business')}
-      leftSection={<Folder size={16} />}
+      leftSection={<IconFolder size={16} />}
       data={paths}
-      value={chosen || null}
-      onChange={(path) => choose(path ?? '')}
+      value={selected || null}
+      onChange={(path) => onSelect(path ?? '')}
       renderOption={({ option }) => {
-        const folder = tree.get(option.value)
-        if (!folder) return option.label
+        const businessGroup = tree.get(option.value)
+        if (!businessGroup) return option.label
         return (
-          <span className="row" style={{ flex: 1, paddingLeft: folder.depth * STEP }}>
-            <Dot condition={folder.condition} />
+          <span className="row" style={{ flex: 1, paddingLeft: businessGroup.depth * INDENT_PX }}>
+            <HealthDot condition={businessGroup.condition} />
             <span className="one-line" style={{ flex: 1 }}>
-              {folder.name}
+              {businessGroup.name}
             </span>
-            <span className="quiet small">{folder.count}</span>
+            <span className="quiet small">{businessGroup.count}</span>
           </span>
         )
       }}

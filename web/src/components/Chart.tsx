@@ -3,73 +3,78 @@ import 'uplot/dist/uPlot.min.css'
 import { useComputedColorScheme } from '@mantine/core'
 import { useEffect, useRef } from 'react'
 import uPlot from 'uplot'
-import { useWords } from '../i18n/format'
-import type { Mark, Outage, Span } from '../state/annotations'
+import { useI18n } from '../i18n/format'
+import type { ChartMarker, Outage, TimeSpan } from '../state/annotations'
 import classes from './Chart.module.css'
 
 /** Pixels beside the drawing, where the values stand: whatever must be in line with it has the same. */
-export const LEFT = 62
-export const RIGHT = 8
+export const LEFT_MARGIN_PX = 62
+export const RIGHT_MARGIN_PX = 8
 /** Pixels within which a click means a mark. */
-const NEAR = 7
+const HIT_RADIUS_PX = 7
 
-export interface Line {
+export interface ChartSeries {
   label: string
   values: readonly (number | null)[]
-  colour: string
+  color: string
   dashed?: boolean
 }
 
 interface ChartProps {
   /** What it shows, for those who do not see it. */
   label: string
-  span: Span
+  span: TimeSpan
   /** Seconds since 1970, and for each line as many values. */
   times: readonly number[]
-  lines: Line[]
-  marks: readonly Mark[]
+  lines: ChartSeries[]
+  markers: readonly ChartMarker[]
   outages: readonly Outage[]
   /** Where a click on a mark leads. */
-  go: (href: string) => void
+  onNavigate: (href: string) => void
   /** Largest value; absent: as large as the values are. */
-  most?: number
+  max?: number
   height?: number
-  write: (value: number) => string
+  formatValue: (value: number) => string
   language: string
   timeZone?: string
 }
 
 export function Chart(props: ChartProps) {
-  const { label, times, lines, most, height = 130, write, language, timeZone } = props
-  const { t } = useWords()
-  const place = useRef<HTMLDivElement>(null)
+  const { label, times, lines, max, height = 130, formatValue, language, timeZone } = props
+  const { t } = useI18n()
+  const container = useRef<HTMLDivElement>(null)
   const chart = useRef<uPlot>(undefined)
   const scheme = useComputedColorScheme('light')
   const latest = useRef(props)
   latest.current = props
-  const kinds = lines.map((line) => `${line.label} ${line.colour} ${line.dashed}`).join()
+  const seriesKey = lines.map((line) => `${line.label} ${line.color} ${line.dashed}`).join()
   const hours = (props.span.until - props.span.from) / 3_600_000
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: new values do not need a new chart
   useEffect(() => {
-    const element = place.current
+    const element = container.current
     if (!element) return
-    const colour = (name: string) => getComputedStyle(element).getPropertyValue(name)
-    const format = (options: Intl.DateTimeFormatOptions) =>
+    const getColor = (name: string) => getComputedStyle(element).getPropertyValue(name)
+    const createDateFormat = (options: Intl.DateTimeFormatOptions) =>
       new Intl.DateTimeFormat(language, { hourCycle: 'h23', timeZone, ...options })
-    const clock = format({ hour: '2-digit', minute: '2-digit' })
-    const day = format({ month: 'numeric', day: 'numeric', hour: '2-digit', minute: '2-digit' })
-    const full = format({ dateStyle: 'medium', timeStyle: 'medium' })
+    const timeFormat = createDateFormat({ hour: '2-digit', minute: '2-digit' })
+    const dayFormat = createDateFormat({
+      month: 'numeric',
+      day: 'numeric',
+      hour: '2-digit',
+      minute: '2-digit',
+    })
+    const fullFormat = createDateFormat({ dateStyle: 'medium', timeStyle: 'medium' })
     const axis = {
-      stroke: colour('--quiet'),
-      grid: { stroke: colour('--line'), width: 1 },
+      stroke: getColor('--quiet'),
+      grid: { stroke: getColor('--line'), width: 1 },
       ticks: { show: false },
     }
-    const made = new uPlot(
+    const instance = new uPlot(
       {
         width: element.clientWidth,
         height,
-        padding: [8, RIGHT, 0, 0],
+        padding: [8, RIGHT_MARGIN_PX, 0, 0],
         cursor: { sync: { key: 'page' }, y: false, drag: { x: false, y: false } },
         legend: {
           live: true,
@@ -77,93 +82,95 @@ export function Chart(props: ChartProps) {
         },
         scales: {
           x: { range: () => [latest.current.span.from / 1000, latest.current.span.until / 1000] },
-          y: { range: (_, low, high) => [Math.min(0, low ?? 0), most ?? Math.max(1, (high ?? 0) * 1.1)] },
+          y: { range: (_, low, high) => [Math.min(0, low ?? 0), max ?? Math.max(1, (high ?? 0) * 1.1)] },
         },
         axes: [
           {
             ...axis,
             size: 26,
             space: hours > 24 ? 110 : 70,
-            values: (_, marks) => marks.map((mark) => (hours > 24 ? day : clock).format(mark * 1000)),
+            values: (_, ticks) =>
+              ticks.map((tick) => (hours > 24 ? dayFormat : timeFormat).format(tick * 1000)),
           },
-          { ...axis, size: LEFT, space: 30, values: (_, marks) => marks.map(write) },
+          { ...axis, size: LEFT_MARGIN_PX, space: 30, values: (_, ticks) => ticks.map(formatValue) },
         ],
         series: [
-          { label: t('frame.time'), value: (_, time) => (time ? full.format(time * 1000) : '') },
+          { label: t('frame.time'), value: (_, time) => (time ? fullFormat.format(time * 1000) : '') },
           ...lines.map((line) => ({
             label: line.label,
-            stroke: colour(line.colour),
+            stroke: getColor(line.color),
             width: 1.5,
             dash: line.dashed ? [5, 4] : undefined,
             points: { show: false },
-            value: (_: uPlot, value: number | null) => (value === null ? '' : write(value)),
+            value: (_: uPlot, value: number | null) => (value === null ? '' : formatValue(value)),
           })),
         ],
-        hooks: { drawClear: [(plot) => drawHappened(plot, latest.current, colour)] },
+        hooks: { drawClear: [(plot) => drawAnnotations(plot, latest.current, getColor)] },
       },
-      dataOf(latest.current),
+      toPlotData(latest.current),
       element,
     )
-    made.over.addEventListener('click', () => {
-      const mark = nearest(made, latest.current.marks)
-      if (mark) latest.current.go(mark.href)
+    instance.over.addEventListener('click', () => {
+      const marker = findNearestMarker(instance, latest.current.markers)
+      if (marker) latest.current.onNavigate(marker.href)
     })
-    made.over.addEventListener('mousemove', () => {
-      made.over.style.cursor = nearest(made, latest.current.marks) ? 'pointer' : ''
+    instance.over.addEventListener('mousemove', () => {
+      instance.over.style.cursor = findNearestMarker(instance, latest.current.markers) ? 'pointer' : ''
     })
-    chart.current = made
-    const resized = new ResizeObserver(() => made.setSize({ width: element.clientWidth, height }))
-    resized.observe(element)
+    chart.current = instance
+    const resizeObserver = new ResizeObserver(() => instance.setSize({ width: element.clientWidth, height }))
+    resizeObserver.observe(element)
     return () => {
-      resized.disconnect()
-      made.destroy()
+      resizeObserver.disconnect()
+      instance.destroy()
     }
-  }, [scheme, kinds, height, language, timeZone, hours])
+  }, [scheme, seriesKey, height, language, timeZone, hours])
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: they say that there are new values
   useEffect(() => {
-    chart.current?.setData(dataOf(latest.current))
-  }, [times, kinds])
-  return <div ref={place} className={classes.chart} role="img" aria-label={label} />
+    chart.current?.setData(toPlotData(latest.current))
+  }, [times, seriesKey])
+  return <div ref={container} className={classes.chart} role="img" aria-label={label} />
 }
 
-const dataOf = ({ times, lines }: ChartProps) =>
+const toPlotData = ({ times, lines }: ChartProps) =>
   [times, ...lines.map((line) => line.values)] as uPlot.AlignedData
 
-function nearest(plot: uPlot, marks: readonly Mark[]): Mark | undefined {
-  const away = (mark: Mark) => Math.abs(plot.valToPos(mark.at / 1000, 'x') - (plot.cursor.left ?? -100))
-  const found = marks.reduce<Mark | undefined>(
-    (best, mark) => (best && away(best) <= away(mark) ? best : mark),
+function findNearestMarker(plot: uPlot, markers: readonly ChartMarker[]): ChartMarker | undefined {
+  const getDistance = (marker: ChartMarker) =>
+    Math.abs(plot.valToPos(marker.at / 1000, 'x') - (plot.cursor.left ?? -100))
+  const nearest = markers.reduce<ChartMarker | undefined>(
+    (best, marker) => (best && getDistance(best) <= getDistance(marker) ? best : marker),
     undefined,
   )
-  return found && away(found) <= NEAR ? found : undefined
+  return nearest && getDistance(nearest) <= HIT_RADIUS_PX ? nearest : undefined
 }
 
 /** Behind the lines: outages as wide as they lasted, and a line for each mark. */
-function drawHappened(plot: uPlot, { marks, outages }: ChartProps, colour: (name: string) => string) {
+function drawAnnotations(plot: uPlot, { markers, outages }: ChartProps, getColor: (name: string) => string) {
   const { ctx, bbox } = plot
-  const names = { failed: '--bad', moving: '--moving' } as Record<string, string>
+  const colorVariables = { failed: '--bad', moving: '--moving' } as Record<string, string>
   const x = (time: number) =>
     Math.min(bbox.left + bbox.width, Math.max(bbox.left, plot.valToPos(time / 1000, 'x', true)))
   ctx.save()
-  for (const one of outages) {
+  for (const outage of outages) {
     ctx.globalAlpha = 0.25
-    ctx.fillStyle = colour(names[one.condition] ?? '--warn')
+    ctx.fillStyle = getColor(colorVariables[outage.condition] ?? '--warn')
     ctx.fillRect(
-      x(one.from),
+      x(outage.from),
       bbox.top,
-      Math.max(2 * devicePixelRatio, x(one.until) - x(one.from)),
+      Math.max(2 * devicePixelRatio, x(outage.until) - x(outage.from)),
       bbox.height,
     )
   }
   ctx.globalAlpha = 1
   ctx.lineWidth = devicePixelRatio
   ctx.setLineDash([3 * devicePixelRatio, 3 * devicePixelRatio])
-  for (const mark of marks) {
-    ctx.strokeStyle = colour(names[mark.condition] ?? '--warn')
+  for (const marker of markers) {
+    ctx.strokeStyle = getColor(colorVariables[marker.condition] ?? '--warn')
     ctx.beginPath()
-    ctx.moveTo(x(mark.at), bbox.top)
-    ctx.lineTo(x(mark.at), bbox.top + bbox.height)
+    ctx.moveTo(x(marker.at), bbox.top)
+    ctx.lineTo(x(marker.at), bbox.top + bbox.height)
     ctx.stroke()
   }
   ctx.restore()

@@ -1,19 +1,19 @@
 import { ActionIcon, Code, CopyButton } from '@mantine/core'
-import Copied from '@tabler/icons-react/icons/IconCheck'
-import Copy from '@tabler/icons-react/icons/IconCopy'
-import { useWords } from '../i18n/format'
+import IconCheck from '@tabler/icons-react/icons/IconCheck'
+import IconCopy from '@tabler/icons-react/icons/IconCopy'
+import { useI18n } from '../i18n/format'
 
-interface CommandProps {
-  about: string
+interface CodeBlockProps {
+  description: string
   text: string
 }
 
 /** A text to type or to keep elsewhere, ready to copy. */
-export function Command({ about, text }: CommandProps) {
-  const { t } = useWords()
+export function CodeBlock({ description, text }: CodeBlockProps) {
+  const { t } = useI18n()
   return (
     <div>
-      <p>{about}</p>
+      <p>{description}</p>
       <div style={{ position: 'relative', marginTop: 8 }}>
         <Code block mah={420} pr={48} style={{ overflow: 'auto', whiteSpace: 'pre-wrap' }} tabIndex={0}>
           {text}
@@ -27,7 +27,7 @@ export function Command({ about, text }: CommandProps) {
               aria-label={t('offer.copy')}
               style={{ position: 'absolute', top: 6, right: 6 }}
             >
-              {copied ? <Copied size={16} /> : <Copy size={16} />}
+              {copied ? <IconCheck size={16} /> : <IconCopy size={16} />}
             </ActionIcon>
           )}
         </CopyButton>

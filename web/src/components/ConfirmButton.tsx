@@ -1,24 +1,24 @@
 import { Alert, Button, Modal, TextInput } from '@mantine/core'
 import { useMutation } from '@tanstack/react-query'
 import { type ReactNode, useState } from 'react'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 
-interface SureProps {
+interface ConfirmButtonProps {
   /** What is done: on the button, and as the title of the question. */
   title: string
   /** The word to type as a yes. */
-  typed: string
-  act: () => Promise<unknown>
+  confirmationText: string
+  onConfirm: () => Promise<unknown>
   /** What follows. */
   children: ReactNode
 }
 
 /** A button for what cannot be taken back. */
-export function Sure({ title, typed, act, children }: SureProps) {
-  const { t, said } = useWords()
+export function ConfirmButton({ title, confirmationText, onConfirm, children }: ConfirmButtonProps) {
+  const { t, localize } = useI18n()
   const [open, setOpen] = useState(false)
-  const [word, setWord] = useState('')
-  const run = useMutation({ mutationFn: act, onSuccess: () => setOpen(false) })
+  const [input, setInput] = useState('')
+  const mutation = useMutation({ mutationFn: onConfirm, onSuccess: () => setOpen(false) })
   return (
     <>
       <Button variant="default" c="var(--bad)" onClick={() => setOpen(true)}>
@@ -35,26 +35,31 @@ export function Sure({ title, typed, act, children }: SureProps) {
           className="stack"
           onSubmit={(event) => {
             event.preventDefault()
-            run.mutate()
+            mutation.mutate()
           }}
         >
           {children}
           <TextInput
-            label={t('offer.type', { word: typed })}
-            value={word}
+            label={t('offer.type', { word: confirmationText })}
+            value={input}
             autoComplete="off"
-            onChange={(event) => setWord(event.currentTarget.value)}
+            onChange={(event) => setInput(event.currentTarget.value)}
           />
-          {run.error && (
+          {mutation.error && (
             <Alert color="red" role="alert">
-              {said(run.error.message)}
+              {localize(mutation.error.message)}
             </Alert>
           )}
           <div className="row" style={{ justifyContent: 'flex-end' }}>
             <Button variant="default" onClick={() => setOpen(false)}>
               {t('offer.no')}
             </Button>
-            <Button type="submit" color="red" loading={run.isPending} disabled={word.trim() !== typed}>
+            <Button
+              type="submit"
+              color="red"
+              loading={mutation.isPending}
+              disabled={input.trim() !== confirmationText}
+            >
               {title}
             </Button>
           </div>

@@ -1,4 +1,4 @@
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import type { Condition } from '../state/health'
 import classes from './Counters.module.css'
 import { HealthIcon } from './Health'
@@ -12,34 +12,34 @@ interface Counter {
 
 interface CountersProps {
   label: string
-  all: number
+  total: number
   /** Those that count nothing are left out. */
   counts: Counter[]
-  chosen: string
-  choose: (key: string) => void
+  selected: string
+  onSelect: (key: string) => void
 }
 
 /** How many there are of each kind. A click shows these alone, another one everything again. */
-export function Counters({ label, all, counts, chosen, choose }: CountersProps) {
-  const { t, number } = useWords()
+export function Counters({ label, total, counts, selected, onSelect }: CountersProps) {
+  const { t, number } = useI18n()
   return (
     <fieldset className={classes.all} aria-label={label}>
-      <button type="button" className={classes.one} aria-pressed={!chosen} onClick={() => choose('')}>
-        <b>{number(all)}</b> {t('word.all')}
+      <button type="button" className={classes.one} aria-pressed={!selected} onClick={() => onSelect('')}>
+        <b>{number(total)}</b> {t('word.all')}
       </button>
       {counts
-        .filter((one) => one.count > 0 || one.key === chosen)
-        .map((one) => (
+        .filter((counter) => counter.count > 0 || counter.key === selected)
+        .map((counter) => (
           <button
-            key={one.key}
+            key={counter.key}
             type="button"
             className={classes.one}
-            data-health={one.condition}
-            aria-pressed={chosen === one.key}
-            onClick={() => choose(chosen === one.key ? '' : one.key)}
+            data-health={counter.condition}
+            aria-pressed={selected === counter.key}
+            onClick={() => onSelect(selected === counter.key ? '' : counter.key)}
           >
-            <HealthIcon condition={one.condition} size={16} />
-            <b>{number(one.count)}</b> {one.text}
+            <HealthIcon condition={counter.condition} size={16} />
+            <b>{number(counter.count)}</b> {counter.text}
           </button>
         ))}
     </fieldset>

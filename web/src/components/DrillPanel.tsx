@@ -1,28 +1,36 @@
 import { Button } from '@mantine/core'
 import { useState } from 'react'
 import type { GroupView } from '../generated/hasys/v1/api_pb'
-import { useWords } from '../i18n/format'
-import { groupOffers } from '../state/actions'
-import type { Rights } from '../state/permissions'
+import { useI18n } from '../i18n/format'
+import { getGroupActions } from '../state/actions'
+import type { UserPermissions } from '../state/permissions'
 import type { Cluster } from '../state/snapshot'
-import { Doing } from './ActionMenu'
+import { ActionDialog } from './ActionMenu'
 import { DrillSteps } from './DrillSteps'
 import { Panel } from './Panel'
 
 /** Would the group come up elsewhere? What the last drill said, and a button for the next. */
-export function Drill({ cluster, view, rights }: { cluster: Cluster; view: GroupView; rights: Rights }) {
-  const { t, said, time, duration } = useWords()
+export function DrillPanel({
+  cluster,
+  view,
+  permissions,
+}: {
+  cluster: Cluster
+  view: GroupView
+  permissions: UserPermissions
+}) {
+  const { t, localize, time, duration } = useI18n()
   const [open, setOpen] = useState(false)
-  const offer = groupOffers(view).find((one) => one.name === 'drill')
+  const action = getGroupActions(view).find((candidate) => candidate.name === 'drill')
   const { drill } = view
-  if (!offer && !drill) return null
+  if (!action && !drill) return null
   const age = drill?.dataAge && Number(drill.dataAge.seconds) > 0 ? duration(drill.dataAge) : ''
   return (
     <Panel
       title={t('drill.title')}
       aside={
-        offer &&
-        rights.operate && (
+        action &&
+        permissions.operate && (
           <Button size="compact-sm" variant="default" onClick={() => setOpen(true)}>
             {t('drill.now')}
           </Button>
@@ -32,7 +40,7 @@ export function Drill({ cluster, view, rights }: { cluster: Cluster; view: Group
       {drill ? (
         <p className={drill.trouble ? 'warn' : undefined}>
           {drill.trouble
-            ? t('drill.failed', { node: drill.node, when: time(drill.began), why: said(drill.trouble) })
+            ? t('drill.failed', { node: drill.node, when: time(drill.began), why: localize(drill.trouble) })
             : t('drill.last', { node: drill.node, when: time(drill.began), took: duration(drill.took) })}
           {!drill.trouble && age && ` ${t('drill.age', { age })}`}
         </p>
@@ -41,8 +49,13 @@ export function Drill({ cluster, view, rights }: { cluster: Cluster; view: Group
       )}
       {view.drillOverdue && <p className="warn">{t('drill.old')}</p>}
       {drill && <DrillSteps report={drill} />}
-      {open && offer && (
-        <Doing cluster={cluster} offer={offer} allowed={rights.operate} close={() => setOpen(false)} />
+      {open && action && (
+        <ActionDialog
+          cluster={cluster}
+          action={action}
+          allowed={permissions.operate}
+          onClose={() => setOpen(false)}
+        />
       )}
     </Panel>
   )

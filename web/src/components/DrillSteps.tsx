@@ -1,5 +1,5 @@
 import type { DrillReport } from '../generated/hasys/v1/objects_pb'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import type { Condition } from '../state/health'
 import classes from './DrillSteps.module.css'
 import { Health } from './Health'
@@ -8,16 +8,16 @@ const CONDITIONS: Record<string, Condition> = { Ok: 'well', Failed: 'failed' }
 
 /** What a drill started and asked, in its order. */
 export function DrillSteps({ report }: { report: DrillReport }) {
-  const { t, said, duration } = useWords()
-  const several = report.groups.length > 1
+  const { t, localize, duration } = useI18n()
+  const hasMultipleGroups = report.groups.length > 1
   return (
     <ul className={classes.all}>
       {report.steps.map((step) => (
         <li key={`${step.group}/${step.kind}/${step.name}`}>
           <div>
-            <b>{several ? `${step.group}/${step.name}` : step.name}</b>{' '}
+            <b>{hasMultipleGroups ? `${step.group}/${step.name}` : step.name}</b>{' '}
             <span className="quiet small">{t(`kind.${step.kind}`)}</span>
-            {step.message && <div className="small">{said(step.message)}</div>}
+            {step.message && <div className="small">{localize(step.message)}</div>}
           </div>
           <Health condition={CONDITIONS[step.outcome] ?? 'stopped'}>
             {step.outcome === 'Ok' && step.took ? duration(step.took) : t(`drill.${step.outcome}`)}

@@ -1,29 +1,29 @@
-import Critical from '@tabler/icons-react/icons/IconAlertOctagon'
-import Warning from '@tabler/icons-react/icons/IconAlertTriangle'
-import Normal from '@tabler/icons-react/icons/IconInfoCircle'
+import IconAlertOctagon from '@tabler/icons-react/icons/IconAlertOctagon'
+import IconAlertTriangle from '@tabler/icons-react/icons/IconAlertTriangle'
+import IconInfoCircle from '@tabler/icons-react/icons/IconInfoCircle'
 import type { Event } from '../generated/hasys/v1/objects_pb'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import classes from './EventList.module.css'
 
-const GRADES = {
-  Critical: { health: 'failed', Icon: Critical },
-  Warning: { health: 'alone', Icon: Warning },
-  Normal: { health: 'silent', Icon: Normal },
+const SEVERITIES = {
+  Critical: { health: 'failed', Icon: IconAlertOctagon },
+  Warning: { health: 'alone', Icon: IconAlertTriangle },
+  Normal: { health: 'silent', Icon: IconInfoCircle },
 }
 
 /** What happened, newest first. */
-export function Events({ events, most = 12 }: { events: readonly Event[]; most?: number }) {
-  const { t, said, time, fullTime } = useWords()
+export function EventList({ events, limit = 12 }: { events: readonly Event[]; limit?: number }) {
+  const { t, localize, time, fullTime } = useI18n()
   if (!events.length) return <p className={`quiet small ${classes.none}`}>{t('event.none')}</p>
   return (
     <ol className={classes.all}>
-      {events.slice(0, most).map((event) => {
-        const { health, Icon } = GRADES[event.type as keyof typeof GRADES] ?? GRADES.Normal
+      {events.slice(0, limit).map((event) => {
+        const { health, Icon } = SEVERITIES[event.type as keyof typeof SEVERITIES] ?? SEVERITIES.Normal
         return (
           <li key={event.metadata?.name} data-health={health} data-grade={event.type}>
             <Icon size={16} color="var(--health)" aria-label={t(`event.${event.type || 'Normal'}`)} />
             <time title={fullTime(event.time)}>{time(event.time)}</time>
-            <span>{said(event.message)}</span>
+            <span>{localize(event.message)}</span>
           </li>
         )
       })}
@@ -32,8 +32,8 @@ export function Events({ events, most = 12 }: { events: readonly Event[]; most?:
 }
 
 /** Two lists that overlap, as one: newest first. */
-export function joined(live: readonly Event[], stored: readonly Event[] = []): Event[] {
-  const all = new Map([...stored, ...live].map((event) => [event.metadata?.name ?? '', event]))
-  const number = (event: Event) => Number(event.metadata?.name.replace(/\D/g, '') ?? 0)
-  return [...all.values()].sort((a, b) => number(b) - number(a))
+export function mergeEvents(live: readonly Event[], stored: readonly Event[] = []): Event[] {
+  const eventsByName = new Map([...stored, ...live].map((event) => [event.metadata?.name ?? '', event]))
+  const getSequence = (event: Event) => Number(event.metadata?.name.replace(/\D/g, '') ?? 0)
+  return [...eventsByName.values()].sort((a, b) => getSequence(b) - getSequence(a))
 }

@@ -1,5 +1,5 @@
 import type { SeatView } from '../generated/hasys/v1/api_pb'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import type { Condition } from '../state/health'
 import { Health } from './Health'
 import classes from './MonitorList.module.css'
@@ -15,19 +15,19 @@ const CONDITIONS: Record<string, Condition> = {
 }
 
 /** The nodes of a farm, and which part of the clients each of them has. */
-export function Shares({ seats }: { seats: readonly SeatView[] }) {
-  const { t, said } = useWords()
+export function FarmInstances({ instances }: { instances: readonly SeatView[] }) {
+  const { t, localize } = useI18n()
   return (
     <ul className={classes.all}>
-      {seats.map((seat) => (
-        <li key={seat.node}>
+      {instances.map((instance) => (
+        <li key={instance.node}>
           <div>
-            <b>{seat.node}</b>{' '}
-            <span className="quiet small">{t('group.percent', { percent: seat.percent })}</span>
-            {seat.relay && <div className="small quiet">{t('group.relay')}</div>}
-            {seat.why && <div className="small">{said(seat.why)}</div>}
+            <b>{instance.node}</b>{' '}
+            <span className="quiet small">{t('group.percent', { percent: instance.percent })}</span>
+            {instance.relay && <div className="small quiet">{t('group.relay')}</div>}
+            {instance.why && <div className="small">{localize(instance.why)}</div>}
           </div>
-          <Health condition={CONDITIONS[seat.phase] ?? 'silent'}>{said(seat.phase)}</Health>
+          <Health condition={CONDITIONS[instance.phase] ?? 'silent'}>{localize(instance.phase)}</Health>
         </li>
       ))}
     </ul>

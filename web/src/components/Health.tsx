@@ -1,22 +1,22 @@
-import Failed from '@tabler/icons-react/icons/IconAlertOctagon'
-import Degraded from '@tabler/icons-react/icons/IconAlertTriangle'
-import Moving from '@tabler/icons-react/icons/IconArrowsExchange'
-import Well from '@tabler/icons-react/icons/IconCircleCheck'
-import Stopped from '@tabler/icons-react/icons/IconPlayerStop'
-import Silent from '@tabler/icons-react/icons/IconPlugConnectedX'
-import Alone from '@tabler/icons-react/icons/IconShieldOff'
-import { useWords } from '../i18n/format'
+import IconAlertOctagon from '@tabler/icons-react/icons/IconAlertOctagon'
+import IconAlertTriangle from '@tabler/icons-react/icons/IconAlertTriangle'
+import IconArrowsExchange from '@tabler/icons-react/icons/IconArrowsExchange'
+import IconCircleCheck from '@tabler/icons-react/icons/IconCircleCheck'
+import IconPlayerStop from '@tabler/icons-react/icons/IconPlayerStop'
+import IconPlugConnectedX from '@tabler/icons-react/icons/IconPlugConnectedX'
+import IconShieldOff from '@tabler/icons-react/icons/IconShieldOff'
+import { useI18n } from '../i18n/format'
 import type { Condition } from '../state/health'
 import classes from './Health.module.css'
 
 const ICONS = {
-  well: Well,
-  alone: Alone,
-  degraded: Degraded,
-  failed: Failed,
-  moving: Moving,
-  stopped: Stopped,
-  silent: Silent,
+  well: IconCircleCheck,
+  alone: IconShieldOff,
+  degraded: IconAlertTriangle,
+  failed: IconAlertOctagon,
+  moving: IconArrowsExchange,
+  stopped: IconPlayerStop,
+  silent: IconPlugConnectedX,
 }
 
 export function HealthIcon({ condition, size = 18 }: { condition: Condition; size?: number }) {
@@ -28,7 +28,7 @@ export function HealthIcon({ condition, size = 18 }: { condition: Condition; siz
 
 /** How something is: a picture and a word, so that nobody needs the colour. */
 export function Health({ condition, children }: { condition: Condition; children?: string }) {
-  const { t } = useWords()
+  const { t } = useI18n()
   return (
     <span className={classes.health} data-health={condition}>
       <HealthIcon condition={condition} size={16} />
@@ -38,8 +38,8 @@ export function Health({ condition, children }: { condition: Condition; children
 }
 
 /** The same where there is no room for a word. */
-export function Dot({ condition }: { condition: Condition }) {
-  const { t } = useWords()
+export function HealthDot({ condition }: { condition: Condition }) {
+  const { t } = useI18n()
   return (
     <span
       className={classes.dot}

@@ -1,37 +1,37 @@
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import type { Condition } from '../state/health'
-import { type Heartbeat, heartbeats, type Pair } from '../state/networks'
+import { getHeartbeatPairs, type HeartbeatState, type NodePair } from '../state/networks'
 import type { Cluster } from '../state/snapshot'
 import { Health } from './Health'
 import classes from './Heartbeats.module.css'
 import { Panel } from './Panel'
 
-const CONDITIONS: Record<Heartbeat, Condition> = {
+const CONDITIONS: Record<HeartbeatState, Condition> = {
   well: 'well',
   small: 'degraded',
   silent: 'failed',
   unknown: 'silent',
 }
 /** From so many pairs on only those are shown where something is wrong. */
-const MANY = 15
+const MAX_PAIRS = 15
 
 /** Which network carries heartbeats between whom, and since when one does not. */
 export function Heartbeats({ cluster }: { cluster: Cluster }) {
-  const { t } = useWords()
-  const pairs = heartbeats(cluster.nodes.values())
-  const wrong = pairs.filter((pair) => pair.ways.some((way) => way.state !== 'well'))
-  const shown = pairs.length > MANY ? wrong : pairs
-  if (!pairs.some((pair) => pair.ways.length)) return null // servers of an older version do not tell it
+  const { t } = useI18n()
+  const pairs = getHeartbeatPairs(cluster.nodes.values())
+  const faulty = pairs.filter((pair) => pair.paths.some((path) => path.state !== 'well'))
+  const visible = pairs.length > MAX_PAIRS ? faulty : pairs
+  if (!pairs.some((pair) => pair.paths.length)) return null // servers of an older version do not tell it
   return (
     <Panel title={t('networks.title')}>
-      {shown.length < pairs.length && (
-        <p className="quiet small">{t('networks.others', { count: pairs.length - wrong.length })}</p>
+      {visible.length < pairs.length && (
+        <p className="quiet small">{t('networks.others', { count: pairs.length - faulty.length })}</p>
       )}
       <ul className={classes.all}>
-        {shown.map((pair) => (
+        {visible.map((pair) => (
           <li key={pair.nodes.join()}>
             <b>{pair.nodes.join(' – ')}</b>
-            <Ways pair={pair} />
+            <PathList pair={pair} />
           </li>
         ))}
       </ul>
@@ -39,18 +39,18 @@ export function Heartbeats({ cluster }: { cluster: Cluster }) {
   )
 }
 
-function Ways({ pair }: { pair: Pair }) {
-  const { t, time, fullTime } = useWords()
+function PathList({ pair }: { pair: NodePair }) {
+  const { t, time, fullTime } = useI18n()
   return (
     <ul>
-      {pair.ways.map((way) => (
-        <li key={way.addresses.join()}>
-          <span className="quiet">{way.addresses.join(' – ')}</span>
-          <span title={fullTime(way.since)}>
-            <Health condition={CONDITIONS[way.state]}>
-              {way.since
-                ? t(`networks.${way.state}Since`, { time: time(way.since) })
-                : t(`networks.${way.state}`)}
+      {pair.paths.map((path) => (
+        <li key={path.addresses.join()}>
+          <span className="quiet">{path.addresses.join(' – ')}</span>
+          <span title={fullTime(path.since)}>
+            <Health condition={CONDITIONS[path.state]}>
+              {path.since
+                ? t(`networks.${path.state}Since`, { time: time(path.since) })
+                : t(`networks.${path.state}`)}
             </Health>
           </span>
         </li>

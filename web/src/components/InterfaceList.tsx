@@ -1,10 +1,10 @@
 import type { NodeView } from '../generated/hasys/v1/api_pb'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import classes from './InterfaceList.module.css'
 
 /** Each interface of a node with its traffic, and in words what is wrong with it. */
-export function Networks({ node }: { node: NodeView }) {
-  const { t, said, bytes } = useWords()
+export function InterfaceList({ node }: { node: NodeView }) {
+  const { t, localize, bytes } = useI18n()
   const traffic = node.figures?.traffic ?? {}
   const names = [...new Set([...Object.keys(traffic), ...Object.keys(node.networks)])]
     .filter((name) => name !== 'lo')
@@ -14,17 +14,17 @@ export function Networks({ node }: { node: NodeView }) {
     <ul className={classes.all}>
       {names.map((name) => {
         const fault = node.networks[name]
-        const flow = traffic[name]
+        const rates = traffic[name]
         return (
           <li key={name} data-health={fault ? 'alone' : 'well'}>
             <span className={classes.dot} aria-hidden />
             <span>{name}</span>
             {fault ? (
-              <b className="warn">{said(fault)}</b>
+              <b className="warn">{localize(fault)}</b>
             ) : (
-              flow && (
+              rates && (
                 <span className="quiet" title={t('node.traffic')}>
-                  ↓ {bytes(flow.received)}/s ↑ {bytes(flow.sent)}/s
+                  ↓ {bytes(rates.received)}/s ↑ {bytes(rates.sent)}/s
                 </span>
               )
             )}

@@ -1,5 +1,5 @@
 /** The sign of hasys: one that serves, and one that stands by. */
-export function Mark({ size = 28 }: { size?: number }) {
+export function Logo({ size = 28 }: { size?: number }) {
   return (
     <svg width={size} height={size} viewBox="0 0 32 32" aria-hidden="true">
       <circle cx="20.5" cy="16" r="8.5" fill="none" stroke="#2e8cb5" strokeWidth="3" />

@@ -1,5 +1,5 @@
 import type { MonitorView } from '../generated/hasys/v1/api_pb'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import type { Condition } from '../state/health'
 import { Health } from './Health'
 import classes from './MonitorList.module.css'
@@ -13,15 +13,15 @@ const CONDITIONS: Record<string, Condition> = {
   Failed: 'failed',
 }
 
-interface MonitorsProps {
+interface MonitorListProps {
   monitors: readonly MonitorView[]
   /** For somebody who may let them look now. */
-  looks?: { cluster: string; group: string; nodes: readonly string[] }
+  testTarget?: { cluster: string; group: string; nodes: readonly string[] }
 }
 
 /** What is watched, how it is, and what follows when it fails. */
-export function Monitors({ monitors, looks }: MonitorsProps) {
-  const { t, said } = useWords()
+export function MonitorList({ monitors, testTarget }: MonitorListProps) {
+  const { t, localize } = useI18n()
   if (!monitors.length) return <p className={`quiet small ${classes.none}`}>{t('monitor.none')}</p>
   return (
     <ul className={classes.all}>
@@ -30,22 +30,22 @@ export function Monitors({ monitors, looks }: MonitorsProps) {
           <div>
             <b>{monitor.name}</b>{' '}
             <span className="quiet small">
-              {[said(monitor.watches), monitor.node].filter(Boolean).join(' · ')}
+              {[localize(monitor.watches), monitor.node].filter(Boolean).join(' · ')}
             </span>
             <div className="small quiet">
-              {t('monitor.then', { action: said(monitor.action || 'Alert') })}
+              {t('monitor.then', { action: localize(monitor.action || 'Alert') })}
             </div>
-            {monitor.message && <div className="small">{said(monitor.message)}</div>}
-            {looks && monitor.watches !== 'copy' && (
+            {monitor.message && <div className="small">{localize(monitor.message)}</div>}
+            {testTarget && monitor.watches !== 'copy' && (
               <TryMonitor
-                cluster={looks.cluster}
-                group={looks.group}
+                cluster={testTarget.cluster}
+                group={testTarget.group}
                 name={monitor.name}
-                nodes={monitor.node ? [monitor.node] : looks.nodes}
+                nodes={monitor.node ? [monitor.node] : testTarget.nodes}
               />
             )}
           </div>
-          <Health condition={CONDITIONS[monitor.state] ?? 'silent'}>{said(monitor.state)}</Health>
+          <Health condition={CONDITIONS[monitor.state] ?? 'silent'}>{localize(monitor.state)}</Health>
         </li>
       ))}
     </ul>

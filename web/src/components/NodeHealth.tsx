@@ -1,13 +1,13 @@
 import type { NodeView } from '../generated/hasys/v1/api_pb'
-import { useWords } from '../i18n/format'
-import { nodeCondition } from '../state/health'
+import { useI18n } from '../i18n/format'
+import { getNodeCondition } from '../state/health'
 import { Health } from './Health'
 
 /** How a node is, in its own words. `silent`: its cluster is not heard. */
-export function NodeHealth({ node, silent }: { node: NodeView; silent?: boolean }) {
-  const { t, said } = useWords()
-  const condition = silent ? 'silent' : nodeCondition(node)
+export function NodeHealth({ node, unreachable }: { node: NodeView; unreachable?: boolean }) {
+  const { t, localize } = useI18n()
+  const condition = unreachable ? 'silent' : getNodeCondition(node)
   const text =
-    condition === 'silent' ? undefined : condition === 'alone' ? t('nodes.alone') : said(node.state)
+    condition === 'silent' ? undefined : condition === 'alone' ? t('nodes.alone') : localize(node.state)
   return <Health condition={condition}>{text}</Health>
 }

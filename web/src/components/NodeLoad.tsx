@@ -1,27 +1,27 @@
-import { useWords } from '../i18n/format'
-import { useCourse } from '../state/liveStore'
-import { Spark } from './Sparkline'
+import { useI18n } from '../i18n/format'
+import { useLoadSeries } from '../state/liveStore'
+import { Sparkline } from './Sparkline'
 
 /** Processor or memory of a node: now, and in the last two minutes. */
-export function Load({
+export function NodeLoad({
   cluster,
   node,
-  of,
+  metric,
   width,
 }: {
   cluster: string
   node: string
-  of: 'cpu' | 'memory'
+  metric: 'cpu' | 'memory'
   width?: number
 }) {
-  const { percent } = useWords()
-  const values = useCourse(cluster, node)?.[of] ?? []
+  const { percent } = useI18n()
+  const values = useLoadSeries(cluster, node)?.[metric] ?? []
   const last = values.at(-1)
   if (last === undefined) return <span className="quiet">–</span>
   return (
     <span className="row">
       <span style={{ minWidth: 38, textAlign: 'right' }}>{percent(last)}</span>
-      <Spark values={values} width={width} />
+      <Sparkline values={values} width={width} />
     </span>
   )
 }

@@ -1,84 +1,108 @@
 import { durationMs, type Timestamp } from '@bufbuild/protobuf/wkt'
 import { Button, Loader } from '@mantine/core'
-import Bad from '@tabler/icons-react/icons/IconAlertOctagon'
-import Good from '@tabler/icons-react/icons/IconCircleCheck'
+import IconAlertOctagon from '@tabler/icons-react/icons/IconAlertOctagon'
+import IconCircleCheck from '@tabler/icons-react/icons/IconCircleCheck'
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
-import { ask } from '../api/client'
+import { rpc } from '../api/client'
 import { Operations } from '../generated/hasys/v1/api_pb'
 import type { Event } from '../generated/hasys/v1/objects_pb'
-import { useWords } from '../i18n/format'
-import { type Offer, subjectOf } from '../state/actions'
+import { useI18n } from '../i18n/format'
+import { type Action, getActionSubject } from '../state/actions'
 import type { Cluster } from '../state/snapshot'
 import { DrillSteps } from './DrillSteps'
 import classes from './OperationProgress.module.css'
 
-const OFTEN = 400
+const POLL_INTERVAL_MS = 400
 
-interface ProgressProps {
+interface OperationProgressProps {
   cluster: Cluster
-  offer: Offer
+  action: Action
   /** Name of the operation. */
   operation: string
   /** The event before it. */
-  after: string
-  close: () => void
+  afterEvent: string
+  onClose: () => void
 }
 
 /** Step by step what an operation does, until it has ended well or badly. */
-export function Progress({ cluster, offer, operation, after, close }: ProgressProps) {
-  const { t, said, time, duration } = useWords()
-  const asked = useQuery({
+export function OperationProgress({
+  cluster,
+  action,
+  operation,
+  afterEvent,
+  onClose,
+}: OperationProgressProps) {
+  const { t, localize, time, duration } = useI18n()
+  const operationQuery = useQuery({
     queryKey: ['operation', cluster.id, operation],
-    queryFn: () => ask(Operations.method.get, { name: operation }, cluster.id),
-    refetchInterval: (query) => (isOver(query.state.data?.status?.state) ? false : OFTEN),
+    queryFn: () => rpc(Operations.method.get, { name: operation }, cluster.id),
+    refetchInterval: (query) => (isFinished(query.state.data?.status?.state) ? false : POLL_INTERVAL_MS),
     gcTime: 0,
   })
-  const status = asked.data?.status
-  const planned = asked.data?.spec?.at !== undefined && status?.state === 'Pending'
-  const over = isOver(status?.state) || planned
-  const good = status?.state === 'Succeeded' || planned
-  const name = subjectOf(offer)
+  const status = operationQuery.data?.status
+  const planned = operationQuery.data?.spec?.at !== undefined && status?.state === 'Pending'
+  const finished = isFinished(status?.state) || planned
+  const succeeded = status?.state === 'Succeeded' || planned
+  const name = getActionSubject(action)
   const view = cluster.groups.get(name)?.view
-  const [before] = useState(view?.drill?.began)
-  const drill = offer.name === 'drill' && isAnother(view?.drill?.began, before) ? view?.drill : undefined
-  const Sign = good ? Good : Bad
-  const says = () => {
-    if (planned) return t('planned.moveAny', { time: time(asked.data?.spec?.at) })
-    if (over && drill) return t(good ? 'drill.proven' : 'drill.not', { group: name, node: drill.node })
-    if (!over || !good || !view || offer.name === 'drill') return said(status?.message ?? '')
+  const [previousDrillStart] = useState(view?.drill?.began)
+  const drill =
+    action.name === 'drill' && isNewDrill(view?.drill?.began, previousDrillStart) ? view?.drill : undefined
+  const ResultIcon = succeeded ? IconCircleCheck : IconAlertOctagon
+  const getStatusText = () => {
+    if (planned) return t('planned.moveAny', { time: time(operationQuery.data?.spec?.at) })
+    if (finished && drill)
+      return t(succeeded ? 'drill.proven' : 'drill.not', { group: name, node: drill.node })
+    if (!finished || !succeeded || !view || action.name === 'drill') return localize(status?.message ?? '')
     return view.active
       ? t('offer.runsNow', { group: name, node: view.active })
       : t('offer.runsNot', { group: name })
   }
   return (
     <div className="stack">
-      <div className={classes.state} data-health={over ? (good ? 'well' : 'failed') : 'moving'} role="status">
-        {over ? (
-          <Sign size={36} color="var(--health)" aria-hidden />
+      <div
+        className={classes.state}
+        data-health={finished ? (succeeded ? 'well' : 'failed') : 'moving'}
+        role="status"
+      >
+        {finished ? (
+          <ResultIcon size={36} color="var(--health)" aria-hidden />
         ) : (
           <Loader size={30} color="var(--health)" />
         )}
         <div>
           <b>
-            {t(planned ? 'offer.planned' : over ? (good ? 'offer.done' : 'offer.failed') : 'offer.running')}
+            {t(
+              planned
+                ? 'offer.planned'
+                : finished
+                  ? succeeded
+                    ? 'offer.done'
+                    : 'offer.failed'
+                  : 'offer.running',
+            )}
           </b>
           <p>
-            {says()}{' '}
-            {over &&
+            {getStatusText()}{' '}
+            {finished &&
               status?.duration &&
               durationMs(status.duration) > 0 &&
               t('offer.took', { time: duration(status.duration) })}
           </p>
-          {asked.error && !over && <p className="warn">{said(asked.error.message)}</p>}
+          {operationQuery.error && !finished && (
+            <p className="warn">{localize(operationQuery.error.message)}</p>
+          )}
         </div>
       </div>
-      {offer.name === 'drill' && !over && <p className="quiet">{t('drill.takes')}</p>}
-      {over && drill && <DrillSteps report={drill} />}
-      <Steps events={cluster.events.filter((event) => isLater(event, after) && isAbout(event, offer))} />
+      {action.name === 'drill' && !finished && <p className="quiet">{t('drill.takes')}</p>}
+      {finished && drill && <DrillSteps report={drill} />}
+      <ProgressEvents
+        events={cluster.events.filter((event) => isLater(event, afterEvent) && isAbout(event, action))}
+      />
       <div style={{ textAlign: 'right' }}>
-        <Button variant={over ? 'filled' : 'default'} onClick={close} data-autofocus>
-          {t(over ? 'offer.close' : 'offer.leave')}
+        <Button variant={finished ? 'filled' : 'default'} onClick={onClose} data-autofocus>
+          {t(finished ? 'offer.close' : 'offer.leave')}
         </Button>
       </div>
     </div>
@@ -86,34 +110,34 @@ export function Progress({ cluster, offer, operation, after, close }: ProgressPr
 }
 
 /** A drill that never began leaves the result of the last one. */
-function isAnother(now?: Timestamp, before?: Timestamp): boolean {
-  return now !== undefined && (now.seconds !== before?.seconds || now.nanos !== before.nanos)
+function isNewDrill(current?: Timestamp, previous?: Timestamp): boolean {
+  return current !== undefined && (current.seconds !== previous?.seconds || current.nanos !== previous.nanos)
 }
 
-function isOver(state: string | undefined): boolean {
+function isFinished(state: string | undefined): boolean {
   return state === 'Succeeded' || state === 'Failed'
 }
 
-function isLater(event: Event, after: string): boolean {
-  const number = (name: string) => Number(name.replace(/\D/g, '') || 0)
-  return number(event.metadata?.name ?? '') > number(after)
+function isLater(event: Event, afterEvent: string): boolean {
+  const getSequence = (name: string) => Number(name.replace(/\D/g, '') || 0)
+  return getSequence(event.metadata?.name ?? '') > getSequence(afterEvent)
 }
 
-function isAbout(event: Event, { spec, about: drilled }: Offer): boolean {
-  const about = event.regarding
-  if (drilled) return event.reason.startsWith('Drill') && about?.name === drilled
-  if (spec.group) return about?.group === spec.group || about?.name === spec.group
-  return event.node === spec.node || about?.name === spec.node || about?.kind === 'Group'
+function isAbout(event: Event, { spec, targetGroup: drillGroup }: Action): boolean {
+  const subject = event.regarding
+  if (drillGroup) return event.reason.startsWith('Drill') && subject?.name === drillGroup
+  if (spec.group) return subject?.group === spec.group || subject?.name === spec.group
+  return event.node === spec.node || subject?.name === spec.node || subject?.kind === 'Group'
 }
 
-function Steps({ events }: { events: Event[] }) {
-  const { said, time, duration } = useWords()
+function ProgressEvents({ events }: { events: Event[] }) {
+  const { localize, time, duration } = useI18n()
   return (
     <ol className={classes.steps}>
       {events.map((event) => (
         <li key={event.metadata?.name}>
           <time>{time(event.time)}</time>
-          <span>{said(event.message)}</span>
+          <span>{localize(event.message)}</span>
           <span className="quiet">
             {event.duration && durationMs(event.duration) > 0 && duration(event.duration)}
           </span>

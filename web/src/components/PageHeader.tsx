@@ -2,10 +2,10 @@ import { Title } from '@mantine/core'
 import type { ReactNode } from 'react'
 import { Link } from 'wouter'
 import type { Cluster } from '../state/snapshot'
-import { toCluster } from '../state/url'
+import { clusterPath } from '../state/url'
 import classes from './PageHeader.module.css'
 
-interface HeadProps {
+interface PageHeaderProps {
   /** Above the title, unless the page is the cluster's own. */
   cluster?: Cluster
   title: string
@@ -16,12 +16,12 @@ interface HeadProps {
 }
 
 /** The head of a page about one thing. */
-export function Head({ cluster, title, state, actions }: HeadProps) {
+export function PageHeader({ cluster, title, state, actions }: PageHeaderProps) {
   return (
     <header className={classes.head}>
       <div>
         {cluster && (
-          <Link href={toCluster(cluster.id)} className="link small">
+          <Link href={clusterPath(cluster.id)} className="link small">
             {cluster.name}
           </Link>
         )}

@@ -25,10 +25,10 @@ export function Panel({ title, aside, children, flush }: PanelProps) {
 }
 
 /** Names and values, one under the other. What has no value is not shown. */
-export function Facts({ of }: { of: [string, ReactNode][] }) {
+export function PropertyList({ items }: { items: [string, ReactNode][] }) {
   return (
     <dl className={classes.facts}>
-      {of
+      {items
         .filter(([, value]) => value !== undefined && value !== '' && value !== null && value !== false)
         .map(([name, value]) => (
           <div key={name}>

@@ -1,30 +1,41 @@
-import Missing from '@tabler/icons-react/icons/IconAlertTriangle'
-import Fine from '@tabler/icons-react/icons/IconCheck'
+import IconAlertTriangle from '@tabler/icons-react/icons/IconAlertTriangle'
+import IconCheck from '@tabler/icons-react/icons/IconCheck'
 import type { GroupView } from '../generated/hasys/v1/api_pb'
 import type { Group } from '../generated/hasys/v1/objects_pb'
-import { useReasons } from '../i18n/failoverText'
-import { useWords } from '../i18n/format'
-import { survives, waitsForPeople } from '../state/health'
+import { useFailoverText } from '../i18n/failoverText'
+import { useI18n } from '../i18n/format'
+import { canFailOver, isAutoFailoverOff } from '../state/health'
 import type { Cluster } from '../state/snapshot'
 import classes from './ProtectionChecklist.module.css'
 
 /** What stands between a fault and the users of the service, point by point. */
-export function Protection({ cluster, view, group }: { cluster: Cluster; view: GroupView; group?: Group }) {
-  const { t, duration } = useWords()
-  const reasons = useReasons()
+export function ProtectionChecklist({
+  cluster,
+  view,
+  group,
+}: {
+  cluster: Cluster
+  view: GroupView
+  group?: Group
+}) {
+  const { t, duration } = useI18n()
+  const failoverText = useFailoverText()
   const node = cluster.nodes.get(view.active)
   const gates = group?.spec?.failover?.gates ?? []
-  const closed = gates.filter((gate) =>
-    view.monitors.some((one) => one.name === gate && one.state === 'Failed'),
+  const closedGates = gates.filter((gate) =>
+    view.monitors.some((monitor) => monitor.name === gate && monitor.state === 'Failed'),
   )
-  const watching = view.monitors.filter((one) => /Failover/.test(one.action)).length
+  const failoverMonitors = view.monitors.filter((monitor) => /Failover/.test(monitor.action)).length
   const bound = view.failoverBound ? duration(view.failoverBound) : ''
-  const points: [boolean, string][] = [
+  const checks: [boolean, string][] = [
     [cluster.view?.quorum ?? false, t(cluster.view?.quorum ? 'protection.quorum' : 'protection.noQuorum')],
-    [survives(view), survives(view) ? reasons.survived(view) : reasons.why(view)],
     [
-      !waitsForPeople(view),
-      waitsForPeople(view)
+      canFailOver(view),
+      canFailOver(view) ? failoverText.describeFailover(view) : failoverText.describeRisk(view),
+    ],
+    [
+      !isAutoFailoverOff(view),
+      isAutoFailoverOff(view)
         ? t('protection.byHand')
         : bound
           ? t('protection.within', { time: bound })
@@ -32,7 +43,7 @@ export function Protection({ cluster, view, group }: { cluster: Cluster; view: G
     ],
   ]
   if (node) {
-    points.push(
+    checks.push(
       [
         node.lease?.valid ?? false,
         t(node.lease?.valid ? 'protection.lease' : 'protection.noLease', { node: node.name }),
@@ -43,35 +54,38 @@ export function Protection({ cluster, view, group }: { cluster: Cluster; view: G
       ],
     )
     const watchdog = node.guard?.watchdog
-    const has = Boolean(watchdog && watchdog !== 'none')
-    points.push([has, has ? t('protection.watchdog', { watchdog }) : t('protection.noWatchdog')])
+    const hasWatchdog = Boolean(watchdog && watchdog !== 'none')
+    checks.push([
+      hasWatchdog,
+      hasWatchdog ? t('protection.watchdog', { watchdog }) : t('protection.noWatchdog'),
+    ])
   }
   if (gates.length)
-    points.push([
-      !closed.length,
-      t(closed.length ? 'protection.closed' : 'protection.gates', {
-        names: (closed.length ? closed : gates).join(', '),
+    checks.push([
+      !closedGates.length,
+      t(closedGates.length ? 'protection.closed' : 'protection.gates', {
+        names: (closedGates.length ? closedGates : gates).join(', '),
       }),
     ])
   const needs = group?.spec?.needs ?? []
   const missing = group?.status?.waits ?? ''
   if (needs.length)
-    points.push([
+    checks.push([
       !missing,
       t(missing ? 'protection.lacks' : 'protection.needs', { names: missing || needs.join(', ') }),
     ])
-  points.push([
-    watching > 0,
-    t(watching ? 'protection.monitors' : 'protection.noMonitors', { count: watching }),
+  checks.push([
+    failoverMonitors > 0,
+    t(failoverMonitors ? 'protection.monitors' : 'protection.noMonitors', { count: failoverMonitors }),
   ])
   return (
     <ul className={classes.all}>
-      {points.map(([fine, text]) => (
-        <li key={text} data-health={fine ? 'well' : 'alone'}>
-          {fine ? (
-            <Fine size={16} color="var(--health)" aria-hidden />
+      {checks.map(([passed, text]) => (
+        <li key={text} data-health={passed ? 'well' : 'alone'}>
+          {passed ? (
+            <IconCheck size={16} color="var(--health)" aria-hidden />
           ) : (
-            <Missing size={16} color="var(--health)" aria-hidden />
+            <IconAlertTriangle size={16} color="var(--health)" aria-hidden />
           )}
           {text}
         </li>

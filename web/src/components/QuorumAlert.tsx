@@ -1,22 +1,22 @@
 import { Alert } from '@mantine/core'
-import { useWords } from '../i18n/format'
-import { sitesOf } from '../state/sites'
+import { useI18n } from '../i18n/format'
+import { getSites } from '../state/sites'
 import type { Cluster } from '../state/snapshot'
-import { Typed } from './ShellCommand'
+import { ShellCommand } from './ShellCommand'
 
 /** What is still true of a cluster that cannot decide, and the way out. `group`: on the page of that group. */
-export function NoMajority({ cluster, group }: { cluster: Cluster; group?: string }) {
-  const { t, said } = useWords()
+export function QuorumAlert({ cluster, group }: { cluster: Cluster; group?: string }) {
+  const { t, localize } = useI18n()
   if (!cluster.view) return null
-  if (cluster.view.rival) return <TwoSites cluster={cluster} rival={cluster.view.rival} />
+  if (cluster.view.rival) return <CompetingSiteAlert cluster={cluster} competingSite={cluster.view.rival} />
   if (cluster.view.quorum) return null
   const nodes = [...cluster.nodes.values()]
-  const home = cluster.view.home
-  const elsewhere = nodes.find((node) => node.state !== 'Lost' && node.site !== home)
+  const primarySite = cluster.view.home
+  const remoteNode = nodes.find((node) => node.state !== 'Lost' && node.site !== primarySite)
   const missing = nodes.filter((node) => node.state === 'Lost').map((node) => node.name)
-  const left = nodes.find((node) => node.state !== 'Lost' && node.role !== 'Witness')
+  const survivor = nodes.find((node) => node.state !== 'Lost' && node.role !== 'Witness')
   const held = [...cluster.groups.values()].flatMap(({ view }) => (view?.heldBy ? [view] : []))
-  const serves = held.some((view) => view.name === group)
+  const isServing = held.some((view) => view.name === group)
   return (
     <Alert color="red" title={t('majority.title')}>
       <p>{t(cluster.view.policy || held.length ? 'majority.holds' : 'majority.stops')}</p>
@@ -26,21 +26,21 @@ export function NoMajority({ cluster, group }: { cluster: Cluster; group?: strin
         </p>
       )}
       <p>
-        <b>{t('majority.start', { names: missing.join(', ') || said('Unknown') })}</b>
+        <b>{t('majority.start', { names: missing.join(', ') || localize('Unknown') })}</b>
       </p>
-      <Sites cluster={cluster} />
-      {elsewhere && (
+      <SiteList cluster={cluster} />
+      {remoteNode && (
         <>
           <p style={{ marginTop: 8 }}>
-            {t('majority.site', { site: elsewhere.site || '-', node: elsewhere.name })}
+            {t('majority.site', { site: remoteNode.site || '-', node: remoteNode.name })}
           </p>
-          <Typed text="hasys site recover" />
+          <ShellCommand text="hasys site recover" />
         </>
       )}
-      {!elsewhere && group && left && !serves && (
+      {!remoteNode && group && survivor && !isServing && (
         <>
-          <p style={{ marginTop: 8 }}>{t('majority.word', { group, node: left.name })}</p>
-          <Typed text={`hasys failover ${group} --force --to ${left.name}`} />
+          <p style={{ marginTop: 8 }}>{t('majority.word', { group, node: survivor.name })}</p>
+          <ShellCommand text={`hasys failover ${group} --force --to ${survivor.name}`} />
         </>
       )}
     </Alert>
@@ -48,31 +48,31 @@ export function NoMajority({ cluster, group }: { cluster: Cluster; group?: strin
 }
 
 /** Another site has taken over while this one serves: an operator has to choose. */
-function TwoSites({ cluster, rival }: { cluster: Cluster; rival: string }) {
-  const { t } = useWords()
+function CompetingSiteAlert({ cluster, competingSite }: { cluster: Cluster; competingSite: string }) {
+  const { t } = useI18n()
   return (
     <Alert color="red" title={t('majority.both')}>
-      <p>{t('majority.choose', { rival })}</p>
-      <Sites cluster={cluster} />
-      <Typed text="hasys site yield" />
+      <p>{t('majority.choose', { rival: competingSite })}</p>
+      <SiteList cluster={cluster} />
+      <ShellCommand text="hasys site yield" />
     </Alert>
   )
 }
 
 /** What is known of each site, and who may still serve there. */
-function Sites({ cluster }: { cluster: Cluster }) {
-  const { t } = useWords()
-  const sites = sitesOf(cluster)
+function SiteList({ cluster }: { cluster: Cluster }) {
+  const { t } = useI18n()
+  const sites = getSites(cluster)
   if (sites.length < 2) return null
   return (
     <ul style={{ margin: '8px 0' }}>
       {sites.map((site) => (
         <li key={site.name}>
           <b>{site.name || t('majority.first')}</b> ({site.nodes.join(', ')}):{' '}
-          {t(site.silent ? 'majority.silent' : 'majority.heard')}
-          {site.serves.length > 0 &&
-            ` ${t(site.silent ? 'majority.mayServe' : 'majority.ran', { names: site.serves.join(', ') })}`}
-          {site.silent && !site.serves.length && ` ${t('majority.mayStill')}`}
+          {t(site.unreachable ? 'majority.silent' : 'majority.heard')}
+          {site.activeGroups.length > 0 &&
+            ` ${t(site.unreachable ? 'majority.mayServe' : 'majority.ran', { names: site.activeGroups.join(', ') })}`}
+          {site.unreachable && !site.activeGroups.length && ` ${t('majority.mayStill')}`}
         </li>
       ))}
     </ul>

@@ -1,10 +1,10 @@
 import { UnstyledButton } from '@mantine/core'
-import Arrow from '@tabler/icons-react/icons/IconChevronRight'
+import IconChevronRight from '@tabler/icons-react/icons/IconChevronRight'
 import { Fragment, useState } from 'react'
 import type { GroupView, ResourceView } from '../generated/hasys/v1/api_pb'
 import type { Event } from '../generated/hasys/v1/objects_pb'
-import { useWords } from '../i18n/format'
-import { layers } from '../state/flow'
+import { useI18n } from '../i18n/format'
+import { computeLayers } from '../state/flow'
 import type { Condition } from '../state/health'
 import type { Resource } from '../state/objects'
 import { HealthIcon } from './Health'
@@ -18,7 +18,7 @@ const CONDITIONS: Record<string, Condition> = {
   Stopped: 'stopped',
 }
 
-interface FlowProps {
+interface ResourceFlowProps {
   view: GroupView
   resources: readonly Resource[]
   /** Newest first: they say how long a step took. */
@@ -26,37 +26,37 @@ interface FlowProps {
 }
 
 /** The steps of a group in the order of their start, as they are now. One that is chosen tells more. */
-export function Flow({ view, resources, events }: FlowProps) {
-  const { t, said } = useWords()
-  const [chosen, choose] = useState('')
-  const steps = view.resources.map((one) => {
-    const stored = resources.find((other) => other.name === one.name)
-    return { name: one.name, after: stored?.after ?? [], view: one, stored }
+export function ResourceFlow({ view, resources, events }: ResourceFlowProps) {
+  const { t, localize } = useI18n()
+  const [selected, setSelected] = useState('')
+  const steps = view.resources.map((resource) => {
+    const stored = resources.find((other) => other.name === resource.name)
+    return { name: resource.name, after: stored?.after ?? [], view: resource, stored }
   })
-  const open =
-    steps.find((step) => step.name === chosen) ?? steps.find((step) => step.view.state === 'Failed')
+  const expanded =
+    steps.find((step) => step.name === selected) ?? steps.find((step) => step.view.state === 'Failed')
   if (!steps.length) return <p className="quiet small">{t('group.noSteps')}</p>
   return (
     <>
       <div className={classes.flow}>
-        {(resources.length ? layers(steps) : steps.map((step) => [step])).map((layer, index) => (
+        {(resources.length ? computeLayers(steps) : steps.map((step) => [step])).map((layer, index) => (
           <Fragment key={layer[0]?.name}>
-            {index > 0 && <Arrow size={18} className={classes.arrow} aria-hidden />}
+            {index > 0 && <IconChevronRight size={18} className={classes.arrow} aria-hidden />}
             <div className={classes.layer}>
               {layer.map((step) => (
                 <UnstyledButton
                   key={step.name}
                   className={classes.step}
                   data-health={CONDITIONS[step.view.state] ?? 'silent'}
-                  aria-pressed={step === open}
-                  onClick={() => choose(step.name)}
+                  aria-pressed={step === expanded}
+                  onClick={() => setSelected(step.name)}
                 >
                   <HealthIcon condition={CONDITIONS[step.view.state] ?? 'silent'} />
                   <span>
                     <b>{step.name}</b>
                     <span className="quiet small">
                       {t(`kind.${step.view.kind}`, { defaultValue: step.view.kind })} ·{' '}
-                      {said(step.view.state)}
+                      {localize(step.view.state)}
                     </span>
                   </span>
                 </UnstyledButton>
@@ -65,12 +65,12 @@ export function Flow({ view, resources, events }: FlowProps) {
           </Fragment>
         ))}
       </div>
-      {open && <Details view={open.view} stored={open.stored} events={events} />}
+      {expanded && <StepDetails view={expanded.view} stored={expanded.stored} events={events} />}
     </>
   )
 }
 
-function Details({
+function StepDetails({
   view,
   stored,
   events,
@@ -79,7 +79,7 @@ function Details({
   stored?: Resource
   events: readonly Event[]
 }) {
-  const { t, said, time, duration } = useWords()
+  const { t, localize, time, duration } = useI18n()
   const status = stored?.status
   const started = events.find(
     (event) => event.reason === 'ResourceStarted' && event.regarding?.name === view.name,
@@ -94,7 +94,7 @@ function Details({
   return (
     <div className={classes.details} aria-live="polite">
       <b>{view.name}</b> {facts.length > 0 && <span className="quiet">{facts.join(' · ')}</span>}
-      {view.message && <p>{said(view.message)}</p>}
+      {view.message && <p>{localize(view.message)}</p>}
       {status?.output && <pre className={classes.output}>{status.output.trimEnd()}</pre>}
     </div>
   )

@@ -1,8 +1,8 @@
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 
 /** Who serves and who stands by: a filled circle and a ring, as in the sign of hasys, with the word. */
-export function Role({ role }: { role: string }) {
-  const { t, said } = useWords()
+export function RoleBadge({ role }: { role: string }) {
+  const { t, localize } = useI18n()
   const active = role === 'Active'
   const known = active || role === 'Standby'
   return (
@@ -14,7 +14,7 @@ export function Role({ role }: { role: string }) {
         )}
         {!known && <path d="M3 7h8" stroke="currentColor" strokeWidth="2" />}
       </svg>
-      {known ? t(`role.${role}`) : said(role)}
+      {known ? t(`role.${role}`) : localize(role)}
     </span>
   )
 }

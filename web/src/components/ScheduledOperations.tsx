@@ -1,18 +1,26 @@
 import { Button } from '@mantine/core'
-import Clock from '@tabler/icons-react/icons/IconClock'
+import IconClock from '@tabler/icons-react/icons/IconClock'
 import { useMutation } from '@tanstack/react-query'
-import { ask } from '../api/client'
+import { rpc } from '../api/client'
 import { type GroupView, Operations } from '../generated/hasys/v1/api_pb'
 import { OperationSpec_Type as Type } from '../generated/hasys/v1/objects_pb'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import classes from './ScheduledOperations.module.css'
 
 /** What begins or ends by itself at a time. */
-export function Planned({ cluster, view, allowed }: { cluster: string; view: GroupView; allowed: boolean }) {
-  const { t, said, time, fullTime } = useWords()
+export function ScheduledOperations({
+  cluster,
+  view,
+  allowed,
+}: {
+  cluster: string
+  view: GroupView
+  allowed: boolean
+}) {
+  const { t, localize, time, fullTime } = useI18n()
   const cancel = useMutation({
     mutationFn: (cancels: string) =>
-      ask(
+      rpc(
         Operations.method.create,
         { spec: { type: Type.Cancel, cancels, group: view.name }, requestId: crypto.randomUUID() },
         cluster,
@@ -23,32 +31,35 @@ export function Planned({ cluster, view, allowed }: { cluster: string; view: Gro
     <ul className={classes.all} data-health="moving">
       {view.pausedUntil && (
         <li>
-          <Clock size={18} aria-hidden />
+          <IconClock size={18} aria-hidden />
           <span title={fullTime(view.pausedUntil)}>
             {t('planned.paused', { time: time(view.pausedUntil) })}
           </span>
         </li>
       )}
-      {view.planned.map((one) => (
-        <li key={one.operation}>
-          <Clock size={18} aria-hidden />
-          <span title={fullTime(one.at)}>
-            {t(one.node ? 'planned.move' : 'planned.moveAny', { time: time(one.at), node: one.node })}{' '}
-            <span className="quiet">{[one.actor, one.reason].filter(Boolean).join(': ')}</span>
+      {view.planned.map((scheduled) => (
+        <li key={scheduled.operation}>
+          <IconClock size={18} aria-hidden />
+          <span title={fullTime(scheduled.at)}>
+            {t(scheduled.node ? 'planned.move' : 'planned.moveAny', {
+              time: time(scheduled.at),
+              node: scheduled.node,
+            })}{' '}
+            <span className="quiet">{[scheduled.actor, scheduled.reason].filter(Boolean).join(': ')}</span>
           </span>
           {allowed && (
             <Button
               size="compact-sm"
               variant="default"
               loading={cancel.isPending}
-              onClick={() => cancel.mutate(one.operation)}
+              onClick={() => cancel.mutate(scheduled.operation)}
             >
               {t('planned.cancel')}
             </Button>
           )}
         </li>
       ))}
-      {cancel.error && <li className="warn">{said(cancel.error.message)}</li>}
+      {cancel.error && <li className="warn">{localize(cancel.error.message)}</li>}
     </ul>
   )
 }

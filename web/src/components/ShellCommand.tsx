@@ -1,11 +1,11 @@
 import { ActionIcon, Code, CopyButton } from '@mantine/core'
-import Copied from '@tabler/icons-react/icons/IconCheck'
-import Copy from '@tabler/icons-react/icons/IconCopy'
-import { useWords } from '../i18n/format'
+import IconCheck from '@tabler/icons-react/icons/IconCheck'
+import IconCopy from '@tabler/icons-react/icons/IconCopy'
+import { useI18n } from '../i18n/format'
 
 /** Something to type on a node, and a button that copies it. */
-export function Typed({ text }: { text: string }) {
-  const { t } = useWords()
+export function ShellCommand({ text }: { text: string }) {
+  const { t } = useI18n()
   return (
     <div className="row" style={{ marginTop: 8 }}>
       <Code block tabIndex={0} style={{ flex: 1, minWidth: 0 }}>
@@ -14,7 +14,7 @@ export function Typed({ text }: { text: string }) {
       <CopyButton value={text}>
         {({ copied, copy }) => (
           <ActionIcon variant="default" size={36} onClick={copy} aria-label={t('offer.copy')}>
-            {copied ? <Copied size={18} /> : <Copy size={18} />}
+            {copied ? <IconCheck size={18} /> : <IconCopy size={18} />}
           </ActionIcon>
         )}
       </CopyButton>

@@ -1,23 +1,32 @@
 import { ActionIcon } from '@mantine/core'
-import Bell from '@tabler/icons-react/icons/IconBell'
+import IconBell from '@tabler/icons-react/icons/IconBell'
 import { useQuery } from '@tanstack/react-query'
 import { Link } from 'wouter'
-import { ask } from '../api/client'
+import { rpc } from '../api/client'
 import { Notifications } from '../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../i18n/format'
-import { SILENCES } from '../pages/notifications/useSave'
+import { useI18n } from '../i18n/format'
+import { SILENCES_KEY } from '../pages/notifications/useSave'
 import { Health } from './Health'
 
 /** Is nobody told of this group now? Whoever `may` changes that. */
-export function Silence({ cluster, group, may }: { cluster: string; group: string; may: boolean }) {
-  const { t, time } = useWords()
+export function SilenceIndicator({
+  cluster,
+  group,
+  allowed,
+}: {
+  cluster: string
+  group: string
+  allowed: boolean
+}) {
+  const { t, time } = useI18n()
   const { data } = useQuery({
-    queryKey: SILENCES,
-    queryFn: () => ask(Notifications.method.silences, {}),
+    queryKey: SILENCES_KEY,
+    queryFn: () => rpc(Notifications.method.silences, {}),
     refetchInterval: 60_000,
   })
   const entry = data?.silences.find(
-    (one) => (!one.cluster || one.cluster === cluster) && (!one.group || one.group === group),
+    (silence) =>
+      (!silence.cluster || silence.cluster === cluster) && (!silence.group || silence.group === group),
   )
   if (entry)
     return (
@@ -25,7 +34,7 @@ export function Silence({ cluster, group, may }: { cluster: string; group: strin
         <Health condition="stopped">{t('notifications.silencedUntil', { time: time(entry.until) })}</Health>
       </Link>
     )
-  if (!may) return null
+  if (!allowed) return null
   return (
     <ActionIcon
       component={Link}
@@ -36,7 +45,7 @@ export function Silence({ cluster, group, may }: { cluster: string; group: strin
       aria-label={t('notifications.silence')}
       title={t('notifications.silence')}
     >
-      <Bell size={18} />
+      <IconBell size={18} />
     </ActionIcon>
   )
 }

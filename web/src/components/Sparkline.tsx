@@ -1,5 +1,5 @@
 /** A little line of percentages, oldest first. The number beside it says the last one. */
-export function Spark({
+export function Sparkline({
   values,
   width = 48,
   height = 20,
@@ -11,7 +11,7 @@ export function Spark({
   if (values.length < 2) return <svg width={width} height={height} aria-hidden="true" />
   const step = width / (values.length - 1)
   const y = (value: number) => height - 1 - (Math.min(100, Math.max(0, value)) / 100) * (height - 2)
-  const line = values.map((value, index) => `${(index * step).toFixed(1)},${y(value).toFixed(1)}`).join(' ')
+  const points = values.map((value, index) => `${(index * step).toFixed(1)},${y(value).toFixed(1)}`).join(' ')
   return (
     <svg
       width={width}
@@ -21,9 +21,9 @@ export function Spark({
       aria-hidden="true"
       style={{ flex: 'none' }}
     >
-      <polygon points={`0,${height} ${line} ${width},${height}`} fill="var(--accent-soft)" />
+      <polygon points={`0,${height} ${points} ${width},${height}`} fill="var(--accent-soft)" />
       <polyline
-        points={line}
+        points={points}
         fill="none"
         stroke="var(--accent)"
         strokeWidth="1.25"

@@ -1,5 +1,5 @@
-import Down from '@tabler/icons-react/icons/IconChevronDown'
-import Up from '@tabler/icons-react/icons/IconChevronUp'
+import IconChevronDown from '@tabler/icons-react/icons/IconChevronDown'
+import IconChevronUp from '@tabler/icons-react/icons/IconChevronUp'
 import { createSortedRowModel, rowSortingFeature, tableFeatures, useTable } from '@tanstack/react-table'
 import { useWindowVirtualizer } from '@tanstack/react-virtual'
 import {
@@ -14,7 +14,7 @@ import {
   useState,
 } from 'react'
 import { useLocation } from 'wouter'
-import { useAddress } from '../state/url'
+import { useUrlParam } from '../state/url'
 import classes from './Table.module.css'
 
 export interface Column<T> {
@@ -22,11 +22,11 @@ export interface Column<T> {
   header: string
   cell: (row: T) => ReactNode
   /** What the column is sorted by; without it nobody can sort by it. */
-  value?: (row: T) => string | number
+  sortValue?: (row: T) => string | number
   width?: number | string
   /** Only where there is room: from so many pixels of window on. */
-  from?: 600 | 900 | 1200 | 1400
-  right?: boolean
+  minViewport?: 600 | 900 | 1200 | 1400
+  alignRight?: boolean
 }
 
 interface TableProps<T> {
@@ -34,25 +34,25 @@ interface TableProps<T> {
   label: string
   rows: T[]
   columns: Column<T>[]
-  keyOf: (row: T) => string
+  getRowKey: (row: T) => string
   /** Where a click on the row leads. Give the first cell a link to the same place, for the keyboard. */
-  to?: (row: T) => string
+  getRowHref?: (row: T) => string
   empty: ReactNode
   /** Pixels of a row: what does not fit is cut off. */
-  height?: number
+  rowHeight?: number
   /** Rows that may be wrong by now. */
-  old?: (row: T) => boolean
+  isRowStale?: (row: T) => boolean
   /** Word of the address that keeps the order. */
-  sortWord?: string
+  sortParam?: string
 }
 
 const features = tableFeatures({ rowSortingFeature, sortedRowModel: createSortedRowModel() })
 
 /** A table of any length: what cannot be seen is not drawn. In the given order until somebody sorts it. */
 export function Table<T extends object>(props: TableProps<T>) {
-  const { rows, columns, keyOf, to, height = 40, sortWord = 'sort' } = props
-  const [order, setOrder] = useAddress(sortWord)
-  const [, go] = useLocation()
+  const { rows, columns, getRowKey, getRowHref, rowHeight = 40, sortParam = 'sort' } = props
+  const [order, setOrder] = useUrlParam(sortParam)
+  const [, navigate] = useLocation()
   const body = useRef<HTMLTableSectionElement>(null)
   const [top, setTop] = useState(0)
   // biome-ignore lint/correctness/useExhaustiveDependencies: what stands above the table may have grown
@@ -64,9 +64,9 @@ export function Table<T extends object>(props: TableProps<T>) {
     () =>
       columns.map((column) => ({
         id: column.id,
-        accessorFn: (row: T) => column.value?.(row),
-        enableSorting: column.value !== undefined,
-        sortFn: byValue,
+        accessorFn: (row: T) => column.sortValue?.(row),
+        enableSorting: column.sortValue !== undefined,
+        sortFn: compareByValue,
       })),
     [columns],
   )
@@ -74,50 +74,60 @@ export function Table<T extends object>(props: TableProps<T>) {
     () => (order ? [{ id: order.replace(/^-/, ''), desc: order.startsWith('-') }] : []),
     [order],
   )
-  const table = useTable({ features, columns: definitions, data: rows, getRowId: keyOf, state: { sorting } })
+  const table = useTable({
+    features,
+    columns: definitions,
+    data: rows,
+    getRowId: getRowKey,
+    state: { sorting },
+  })
   const sorted = table.getRowModel().rows
-  const virtual = useWindowVirtualizer({
+  const virtualizer = useWindowVirtualizer({
     count: sorted.length,
-    estimateSize: () => height,
+    estimateSize: () => rowHeight,
     overscan: 12,
     scrollMargin: top,
     getItemKey: (index) => sorted[index]?.id ?? index,
   })
-  const shown = virtual.getVirtualItems()
-  const above = (shown[0]?.start ?? top) - top
-  const below = virtual.getTotalSize() - ((shown.at(-1)?.end ?? top) - top)
+  const visible = virtualizer.getVirtualItems()
+  const spaceAbove = (visible[0]?.start ?? top) - top
+  const spaceBelow = virtualizer.getTotalSize() - ((visible.at(-1)?.end ?? top) - top)
 
   const sortBy = (id: string) => setOrder(order === id ? `-${id}` : order === `-${id}` ? '' : id)
-  const latest = useRef(to)
-  latest.current = to
-  const open = useCallback((row: object) => go(latest.current?.(row as T) ?? ''), [go])
+  const getRowHrefRef = useRef(getRowHref)
+  getRowHrefRef.current = getRowHref
+  const openRow = useCallback((row: object) => navigate(getRowHrefRef.current?.(row as T) ?? ''), [navigate])
   return (
     <div className={classes.frame}>
       <table
         className={classes.table}
         aria-label={props.label}
         aria-rowcount={sorted.length + 1}
-        onKeyDown={walk}
+        onKeyDown={handleArrowKeys}
       >
         <thead>
           <tr>
             {columns.map((column) => {
-              const way =
+              const direction =
                 order === column.id ? 'ascending' : order === `-${column.id}` ? 'descending' : undefined
               return (
                 <th
                   key={column.id}
                   scope="col"
-                  data-from={column.from}
-                  data-right={column.right || undefined}
+                  data-from={column.minViewport}
+                  data-right={column.alignRight || undefined}
                   style={{ width: column.width }}
-                  aria-sort={way}
+                  aria-sort={direction}
                 >
-                  {column.value ? (
+                  {column.sortValue ? (
                     <button type="button" onClick={() => sortBy(column.id)}>
                       {column.header}
-                      {way &&
-                        (way === 'ascending' ? <Up size={14} aria-hidden /> : <Down size={14} aria-hidden />)}
+                      {direction &&
+                        (direction === 'ascending' ? (
+                          <IconChevronUp size={14} aria-hidden />
+                        ) : (
+                          <IconChevronDown size={14} aria-hidden />
+                        ))}
                     </button>
                   ) : (
                     column.header
@@ -128,23 +138,23 @@ export function Table<T extends object>(props: TableProps<T>) {
           </tr>
         </thead>
         <tbody ref={body}>
-          {above > 0 && <Gap height={above} />}
-          {shown.map((item) => {
+          {spaceAbove > 0 && <Spacer height={spaceAbove} />}
+          {visible.map((item) => {
             const row = sorted[item.index]?.original
             if (!row) return null
             return (
-              <Line
+              <TableRow
                 key={item.key}
                 row={row}
                 index={item.index}
                 columns={columns as Column<object>[]}
-                height={height}
-                old={props.old?.(row)}
-                open={to && open}
+                height={rowHeight}
+                stale={props.isRowStale?.(row)}
+                onOpen={getRowHref && openRow}
               />
             )
           })}
-          {below > 0 && <Gap height={below} />}
+          {spaceBelow > 0 && <Spacer height={spaceBelow} />}
         </tbody>
       </table>
       {!rows.length && <div className={classes.empty}>{props.empty}</div>}
@@ -152,31 +162,31 @@ export function Table<T extends object>(props: TableProps<T>) {
   )
 }
 
-interface LineProps {
+interface TableRowProps {
   row: object
   index: number
   columns: Column<object>[]
   height: number
-  old?: boolean
-  open?: (row: object) => void
+  stale?: boolean
+  onOpen?: (row: object) => void
 }
 
 /** Drawn again only when its row has changed. */
-const Line = memo(function Line({ row, index, columns, height, old, open }: LineProps) {
-  const click = (event: MouseEvent) => {
-    const within = (event.target as HTMLElement).closest('a, button, input, label')
-    if (!within && !window.getSelection()?.toString()) open?.(row)
+const TableRow = memo(function TableRow({ row, index, columns, height, stale, onOpen }: TableRowProps) {
+  const handleClick = (event: MouseEvent) => {
+    const control = (event.target as HTMLElement).closest('a, button, input, label')
+    if (!control && !window.getSelection()?.toString()) onOpen?.(row)
   }
   return (
     <tr
       aria-rowindex={index + 2}
       style={{ height }}
-      data-open={open ? true : undefined}
-      data-old={old || undefined}
-      onClick={open && click}
+      data-open={onOpen ? true : undefined}
+      data-old={stale || undefined}
+      onClick={onOpen && handleClick}
     >
       {columns.map((column) => (
-        <td key={column.id} data-from={column.from} data-right={column.right || undefined}>
+        <td key={column.id} data-from={column.minViewport} data-right={column.alignRight || undefined}>
           {column.cell(row)}
         </td>
       ))}
@@ -184,7 +194,7 @@ const Line = memo(function Line({ row, index, columns, height, old, open }: Line
   )
 })
 
-function Gap({ height }: { height: number }) {
+function Spacer({ height }: { height: number }) {
   return (
     <tr aria-hidden>
       <td style={{ height, padding: 0, border: 0 }} />
@@ -192,23 +202,23 @@ function Gap({ height }: { height: number }) {
   )
 }
 
-function byValue(
+function compareByValue(
   a: { getValue: (id: string) => unknown },
   b: { getValue: (id: string) => unknown },
   id: string,
 ): number {
-  const [one, other] = [a.getValue(id), b.getValue(id)]
-  if (typeof one === 'number' && typeof other === 'number') return one - other
-  return String(one).localeCompare(String(other), undefined, { numeric: true })
+  const [left, right] = [a.getValue(id), b.getValue(id)]
+  if (typeof left === 'number' && typeof right === 'number') return left - right
+  return String(left).localeCompare(String(right), undefined, { numeric: true })
 }
 
 /** Arrows go from line to line, as in `hasys top`. */
-function walk(event: KeyboardEvent<HTMLTableElement>) {
+function handleArrowKeys(event: KeyboardEvent<HTMLTableElement>) {
   const down = event.key === 'ArrowDown'
   if (!down && event.key !== 'ArrowUp') return
   const links = [...event.currentTarget.querySelectorAll<HTMLElement>('tbody tr > td:first-child a')]
-  const at = links.indexOf(document.activeElement as HTMLElement)
-  const next = links[at + (down ? 1 : -1)]
+  const index = links.indexOf(document.activeElement as HTMLElement)
+  const next = links[index + (down ? 1 : -1)]
   if (!next) return
   event.preventDefault()
   next.focus()

@@ -1,14 +1,14 @@
 // One look of a monitor, before it is saved or after: what it sees on each node, and nothing follows from it.
 import { Button } from '@mantine/core'
-import Look from '@tabler/icons-react/icons/IconEye'
+import IconEye from '@tabler/icons-react/icons/IconEye'
 import { useMutation } from '@tanstack/react-query'
-import { ask, Refused } from '../api/client'
+import { ApiError, rpc } from '../api/client'
 import type { Manifest } from '../form/manifests'
 import { Manifests } from '../generated/hasys/manager/v1/manager_pb'
 import { Nodes } from '../generated/hasys/v1/api_pb'
 import type { MonitorSpec } from '../generated/hasys/v1/monitors_pb'
-import { useWords } from '../i18n/format'
-import { Command } from './CodeBlock'
+import { useI18n } from '../i18n/format'
+import { CodeBlock } from './CodeBlock'
 import { Health } from './Health'
 
 interface TryMonitorProps {
@@ -18,24 +18,24 @@ interface TryMonitorProps {
   /** Where it would look now. */
   nodes: readonly string[]
   /** As it would be; absent: as it is stored. */
-  given?: Manifest
+  manifest?: Manifest
 }
 
-interface Seen {
+interface CheckResult {
   node: string
-  trouble: string
+  error: string
   detail: string
   refused: boolean
 }
 
-class Denied extends Error {}
+class PermissionDeniedError extends Error {}
 
-export function TryMonitor({ cluster, group, name, nodes, given }: TryMonitorProps) {
-  const { t, said } = useWords()
-  const trying = useMutation({
-    mutationFn: async (): Promise<Seen[]> => {
-      const spec = given && (await specOf(given))
-      return Promise.all(nodes.map((node) => look(cluster, { node, group, name, spec })))
+export function TryMonitor({ cluster, group, name, nodes, manifest }: TryMonitorProps) {
+  const { t, localize } = useI18n()
+  const mutation = useMutation({
+    mutationFn: async (): Promise<CheckResult[]> => {
+      const spec = manifest && (await parseMonitorSpec(manifest))
+      return Promise.all(nodes.map((node) => runCheck(cluster, { node, group, name, spec })))
     },
   })
   return (
@@ -43,29 +43,29 @@ export function TryMonitor({ cluster, group, name, nodes, given }: TryMonitorPro
       <Button
         size="compact-sm"
         variant="light"
-        leftSection={<Look size={14} />}
-        loading={trying.isPending}
+        leftSection={<IconEye size={14} />}
+        loading={mutation.isPending}
         disabled={!nodes.length}
         aria-label={t('try.of', { name })}
-        onClick={() => trying.mutate()}
+        onClick={() => mutation.mutate()}
       >
-        {t(given ? 'try.first' : 'try.now')}
+        {t(manifest ? 'try.first' : 'try.now')}
       </Button>
       <ul aria-live="polite" className="small">
-        {trying.data?.map((one) => (
-          <li key={one.node} style={{ marginTop: 4 }}>
-            <Health condition={one.refused ? 'silent' : one.trouble ? 'failed' : 'well'}>
-              {`${one.node}: ${one.trouble ? said(one.trouble) : t('try.well')}${one.detail ? ` (${one.detail})` : ''}`}
+        {mutation.data?.map((result) => (
+          <li key={result.node} style={{ marginTop: 4 }}>
+            <Health condition={result.refused ? 'silent' : result.error ? 'failed' : 'well'}>
+              {`${result.node}: ${result.error ? localize(result.error) : t('try.well')}${result.detail ? ` (${result.detail})` : ''}`}
             </Health>
           </li>
         ))}
       </ul>
-      {trying.error instanceof Denied ? (
-        <Command about={t('try.denied')} text={trying.error.message} />
+      {mutation.error instanceof PermissionDeniedError ? (
+        <CodeBlock description={t('try.denied')} text={mutation.error.message} />
       ) : (
-        trying.error && (
+        mutation.error && (
           <p className="warn small" role="alert">
-            {said(trying.error.message)}
+            {localize(mutation.error.message)}
           </p>
         )
       )}
@@ -74,15 +74,15 @@ export function TryMonitor({ cluster, group, name, nodes, given }: TryMonitorPro
 }
 
 /** Raises `Error` with what is wrong with the form. */
-async function specOf(given: Manifest): Promise<MonitorSpec | undefined> {
-  const read = await ask(Manifests.method.read, { text: JSON.stringify(given), rules: true })
-  const wrong = read.faults.map(({ fault }) => `${fault?.field}: ${fault?.message}`)
-  if (wrong.length) throw new Error(wrong.join('\n'))
-  const kind = read.objects[0]?.kind
+async function parseMonitorSpec(manifest: Manifest): Promise<MonitorSpec | undefined> {
+  const parsed = await rpc(Manifests.method.read, { text: JSON.stringify(manifest), rules: true })
+  const faults = parsed.faults.map(({ fault }) => `${fault?.field}: ${fault?.message}`)
+  if (faults.length) throw new Error(faults.join('\n'))
+  const kind = parsed.objects[0]?.kind
   return kind?.case === 'monitor' ? kind.value.spec : undefined
 }
 
-interface Wanted {
+interface CheckRequest {
   node: string
   group: string
   name: string
@@ -90,16 +90,21 @@ interface Wanted {
 }
 
 /** A node that does not answer is one line of the answer. Raises `Denied` with the command for somebody who may. */
-async function look(cluster: string, wanted: Wanted): Promise<Seen> {
+async function runCheck(cluster: string, request: CheckRequest): Promise<CheckResult> {
   try {
-    const seen = await ask(Nodes.method.tryMonitor, wanted, cluster)
-    return { node: wanted.node, trouble: seen.trouble, detail: seen.detail, refused: false }
+    const response = await rpc(Nodes.method.tryMonitor, request, cluster)
+    return { node: request.node, error: response.trouble, detail: response.detail, refused: false }
   } catch (error) {
-    if (!(error instanceof Refused)) throw error
+    if (!(error instanceof ApiError)) throw error
     const faults = error.refusal?.faults?.faults ?? []
-    if (error.code === 'denied' || faults.some((one) => one.message.endsWith('an administrator writes it')))
-      throw new Denied(wanted.spec ? 'hasys try -f FILE' : `hasys try ${wanted.name} -g ${wanted.group}`)
-    const trouble = faults.map((one) => `${one.field}: ${one.message}`).join('; ') || error.message
-    return { node: wanted.node, trouble, detail: '', refused: true }
+    if (
+      error.code === 'denied' ||
+      faults.some((fault) => fault.message.endsWith('an administrator writes it'))
+    )
+      throw new PermissionDeniedError(
+        request.spec ? 'hasys try -f FILE' : `hasys try ${request.name} -g ${request.group}`,
+      )
+    const errorMessage = faults.map((fault) => `${fault.field}: ${fault.message}`).join('; ') || error.message
+    return { node: request.node, error: errorMessage, detail: '', refused: true }
   }
 }

@@ -1,25 +1,25 @@
 import { useEffect, useRef } from 'react'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import { useCluster } from '../state/liveStore'
 
 /** Below a command that makes groups: notices when they are there. `groups` that were there before are none of its. */
-export function Awaited({
+export function WaitForGroups({
   cluster,
   groups,
-  made,
+  onCreated,
 }: {
   cluster: string
   groups: readonly string[]
-  made: () => void
+  onCreated: () => void
 }) {
-  const { t } = useWords()
-  const known = useCluster(cluster)?.groups
-  const there = groups.length > 0 && groups.every((name) => known?.has(name))
-  const before = useRef(there)
-  const then = useRef(made)
-  then.current = made
+  const { t } = useI18n()
+  const existing = useCluster(cluster)?.groups
+  const allExist = groups.length > 0 && groups.every((name) => existing?.has(name))
+  const existedInitially = useRef(allExist)
+  const onCreatedRef = useRef(onCreated)
+  onCreatedRef.current = onCreated
   useEffect(() => {
-    if (there && !before.current) then.current()
-  }, [there])
+    if (allExist && !existedInitially.current) onCreatedRef.current()
+  }, [allExist])
   return <p className="quiet small">{t('review.waiting')}</p>
 }

@@ -1,51 +1,51 @@
 // Who changed these settings, and the way back: an earlier state is put into the forms, and saved like any other change.
 import { Button } from '@mantine/core'
-import Back from '@tabler/icons-react/icons/IconArrowBackUp'
+import IconArrowBackUp from '@tabler/icons-react/icons/IconArrowBackUp'
 import { useQueries } from '@tanstack/react-query'
-import { ask } from '../api/client'
+import { rpc } from '../api/client'
 import { Panel } from '../components/Panel'
 import { Past, type PastEvent } from '../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../i18n/format'
-import { keyOf as eventKey } from '../state/eventHistory'
+import { useI18n } from '../i18n/format'
+import { getEventKey } from '../state/eventHistory'
 import classes from './ChangeHistory.module.css'
 import type { Draft } from './draft'
-import { withoutChange } from './revert'
+import { revertChange } from './revert'
 
-const SHOWN = 15
-const RENEWED = 5000
-const CHANGES = 'reason:ObjectChanged reason:ObjectCreated reason:ObjectDeleted'
+const MAX_ENTRIES = 15
+const REFETCH_INTERVAL_MS = 5000
+const CHANGE_FILTER = 'reason:ObjectChanged reason:ObjectCreated reason:ObjectDeleted'
 
-export function History({ draft }: { draft: Draft }) {
-  const { t, said, time, fullTime } = useWords()
+export function ChangeHistory({ draft }: { draft: Draft }) {
+  const { t, localize, time, fullTime } = useI18n()
   const { cluster, group } = draft
-  const about = group
+  const filters = group
     ? [`group:${cluster}/${group}`]
     : [`cluster:${cluster} Fencing`, `cluster:${cluster} Cluster`]
   const events = useQueries({
-    queries: about.map((words) => ({
-      queryKey: ['past', 'changes', words, draft.before],
-      queryFn: () => ask(Past.method.events, { text: `${words} ${CHANGES}`, limit: SHOWN }),
-      refetchInterval: RENEWED, // the manager hears of a change a moment after it was saved
+    queries: filters.map((filter) => ({
+      queryKey: ['past', 'changes', filter, draft.original],
+      queryFn: () => rpc(Past.method.events, { text: `${filter} ${CHANGE_FILTER}`, limit: MAX_ENTRIES }),
+      refetchInterval: REFETCH_INTERVAL_MS, // the manager hears of a change a moment after it was saved
     })),
-    combine: (answers) => newest(answers.flatMap(({ data }) => data?.events ?? [])),
-  }).filter((one) => group || ['Cluster', 'Fencing'].includes(one.event?.regarding?.kind ?? ''))
+    combine: (responses) => takeNewest(responses.flatMap(({ data }) => data?.events ?? [])),
+  }).filter((entry) => group || ['Cluster', 'Fencing'].includes(entry.event?.regarding?.kind ?? ''))
   if (!events.length) return null
   return (
     <Panel title={t('settings.history')} flush>
       <ol className={classes.all}>
-        {events.map((one) => {
-          const items = one.event && withoutChange(draft.items, one.event)
+        {events.map((entry) => {
+          const items = entry.event && revertChange(draft.items, entry.event)
           return (
-            <li key={eventKey(one)}>
-              <time className="quiet" title={fullTime(one.event?.time)}>
-                {time(one.event?.time)}
+            <li key={getEventKey(entry)}>
+              <time className="quiet" title={fullTime(entry.event?.time)}>
+                {time(entry.event?.time)}
               </time>
-              <span>{said(one.event?.message ?? '')}</span>
+              <span>{localize(entry.event?.message ?? '')}</span>
               {items && (
                 <Button
                   size="compact-xs"
                   variant="subtle"
-                  leftSection={<Back size={14} />}
+                  leftSection={<IconArrowBackUp size={14} />}
                   onClick={() => draft.set(items)}
                 >
                   {t('settings.undo')}
@@ -59,8 +59,8 @@ export function History({ draft }: { draft: Draft }) {
   )
 }
 
-function newest(events: readonly PastEvent[]): PastEvent[] {
-  const once = [...new Map(events.map((one) => [eventKey(one), one])).values()]
-  const at = (one: PastEvent) => Number(one.event?.metadata?.resourceVersion ?? 0)
-  return once.sort((a, b) => at(b) - at(a)).slice(0, SHOWN)
+function takeNewest(events: readonly PastEvent[]): PastEvent[] {
+  const unique = [...new Map(events.map((entry) => [getEventKey(entry), entry])).values()]
+  const getVersion = (entry: PastEvent) => Number(entry.event?.metadata?.resourceVersion ?? 0)
+  return unique.sort((a, b) => getVersion(b) - getVersion(a)).slice(0, MAX_ENTRIES)
 }

@@ -7,52 +7,56 @@ import {
   TagsInput,
   TextInput,
 } from '@mantine/core'
-import Add from '@tabler/icons-react/icons/IconPlus'
-import Remove from '@tabler/icons-react/icons/IconX'
+import IconPlus from '@tabler/icons-react/icons/IconPlus'
+import IconX from '@tabler/icons-react/icons/IconX'
 import { useState } from 'react'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import { useForm } from './context'
 import classes from './Fields.module.css'
-import { useNames } from './labels'
-import { joinWords, splitWords } from './manifests'
-import { type InputProps, Plain, useAround } from './ScalarInput'
-import { fieldsOf } from './schema'
+import { useFieldLabels } from './labels'
+import { joinCommand, splitCommand } from './manifests'
+import { type InputProps, ScalarInput, useInputProps } from './ScalarInput'
+import { getFields } from './schema'
 
 /** Several values. A command is typed as in a shell; a message has a line of its own. */
-export function List({ field, path, data = [], set }: InputProps) {
-  const around = useAround({ field, path })
-  const { offers, faults } = useForm()
-  if (field.message) return <Lines field={field} path={path} data={data} set={set} />
+export function ListInput({ field, path, data = [], onChange }: InputProps) {
+  const inputProps = useInputProps({ field, path })
+  const { getSuggestions, faults } = useForm()
+  if (field.message) return <MessageListInput field={field} path={path} data={data} onChange={onChange} />
   if (field.name === 'command' || /^spec\.(start|stop|status)$/.test(path))
-    return <Words field={field} path={path} data={data} set={set} />
-  const inside = [...faults].find(([at]) => at.startsWith(`${path}[`))?.[1]
+    return <CommandInput field={field} path={path} data={data} onChange={onChange} />
+  const itemError = [...faults].find(([faultPath]) => faultPath.startsWith(`${path}[`))?.[1]
   return (
     <TagsInput
-      {...around}
-      error={around.error ?? inside}
-      data={[...(field.choices.length ? field.choices : offers(path))]}
+      {...inputProps}
+      error={inputProps.error ?? itemError}
+      data={[...(field.choices.length ? field.choices : getSuggestions(path))]}
       value={data.map(String)}
       onChange={(values) =>
-        set(path, values.length ? (field.value === 'number' ? values.map(Number) : values) : undefined)
+        onChange(
+          path,
+          values.length ? (field.valueType === 'number' ? values.map(Number) : values) : undefined,
+        )
       }
       acceptValueOnBlur
     />
   )
 }
 
-function Words({ field, path, data, set }: InputProps) {
-  const around = useAround({ field, path })
-  const { t } = useWords()
-  const { commands } = useForm()
-  const [text, setText] = useState(() => joinWords(data))
-  const words = splitWords(text)
+function CommandInput({ field, path, data, onChange }: InputProps) {
+  const inputProps = useInputProps({ field, path })
+  const { t } = useI18n()
+  const { canEditCommands } = useForm()
+  const [text, setText] = useState(() => joinCommand(data))
+  const argv = splitCommand(text)
   return (
     <TextInput
-      {...around}
-      label={field.name === 'command' ? t('settings.command') : around.label}
+      {...inputProps}
+      label={field.name === 'command' ? t('settings.command') : inputProps.label}
       description={
         <>
-          {around.description} {!commands && <b className="warn">{t('settings.commandsDenied')}</b>}
+          {inputProps.description}{' '}
+          {!canEditCommands && <b className="warn">{t('settings.commandsDenied')}</b>}
         </>
       }
       value={text}
@@ -62,32 +66,32 @@ function Words({ field, path, data, set }: InputProps) {
       spellCheck={false}
       onChange={(event) => {
         setText(event.currentTarget.value)
-        set(path, splitWords(event.currentTarget.value))
+        onChange(path, splitCommand(event.currentTarget.value))
       }}
       inputWrapperOrder={['label', 'description', 'input', 'error']}
-      aria-description={words.join(', ')}
+      aria-description={argv.join(', ')}
     />
   )
 }
 
-function Lines({ field, path, data, set }: InputProps) {
-  const { t } = useWords()
-  const { name } = useNames()
+function MessageListInput({ field, path, data, onChange }: InputProps) {
+  const { t } = useI18n()
+  const { getLabel } = useFieldLabels()
   const { faults } = useForm()
-  const inner = field.message ? fieldsOf(field.message) : []
+  const itemFields = field.message ? getFields(field.message) : []
   return (
     <fieldset className={classes.part}>
-      <legend>{name(field.name)}</legend>
-      {data.map((one: object, index: number) => (
+      <legend>{getLabel(field.name)}</legend>
+      {data.map((item: object, index: number) => (
         // biome-ignore lint/suspicious/noArrayIndexKey: the place in the list is all that tells them apart
         <div className={classes.line} key={index}>
-          {inner.map((part) => (
-            <Plain
-              key={part.name}
-              field={part}
-              path={`${path}[${index}].${part.name}`}
-              data={(one as Record<string, unknown>)[part.name]}
-              set={set}
+          {itemFields.map((itemField) => (
+            <ScalarInput
+              key={itemField.name}
+              field={itemField}
+              path={`${path}[${index}].${itemField.name}`}
+              data={(item as Record<string, unknown>)[itemField.name]}
+              onChange={onChange}
             />
           ))}
           <ActionIcon
@@ -95,9 +99,9 @@ function Lines({ field, path, data, set }: InputProps) {
             color="gray"
             size={36}
             aria-label={t('settings.remove')}
-            onClick={() => set(`${path}[${index}]`, undefined)}
+            onClick={() => onChange(`${path}[${index}]`, undefined)}
           >
-            <Remove size={18} />
+            <IconX size={18} />
           </ActionIcon>
         </div>
       ))}
@@ -105,8 +109,8 @@ function Lines({ field, path, data, set }: InputProps) {
       <Button
         variant="default"
         size="compact-sm"
-        leftSection={<Add size={14} />}
-        onClick={() => set(`${path}[${data.length}]`, {})}
+        leftSection={<IconPlus size={14} />}
+        onClick={() => onChange(`${path}[${data.length}]`, {})}
       >
         {t('settings.add')}
       </Button>
@@ -115,23 +119,23 @@ function Lines({ field, path, data, set }: InputProps) {
 }
 
 /** Names and values: environment variables, options. */
-export function Pairs({ field, path, data = {}, set }: InputProps) {
-  const { t } = useWords()
-  const around = useAround({ field, path })
-  const [fresh, setFresh] = useState('')
+export function MapInput({ field, path, data = {}, onChange }: InputProps) {
+  const { t } = useI18n()
+  const inputProps = useInputProps({ field, path })
+  const [newKey, setNewKey] = useState('')
   const add = () => {
-    if (fresh.trim()) set(path, { ...data, [fresh.trim()]: '' })
-    setFresh('')
+    if (newKey.trim()) onChange(path, { ...data, [newKey.trim()]: '' })
+    setNewKey('')
   }
   return (
-    <Input.Wrapper label={around.label} description={around.description} error={around.error}>
+    <Input.Wrapper label={inputProps.label} description={inputProps.description} error={inputProps.error}>
       {Object.entries(data).map(([key, value]) => (
         <div className={classes.line} key={key}>
           <TextInput value={key} readOnly aria-label={t('settings.name')} />
           <TextInput
             value={String(value)}
             aria-label={key}
-            onChange={(event) => set(path, { ...data, [key]: event.currentTarget.value })}
+            onChange={(event) => onChange(path, { ...data, [key]: event.currentTarget.value })}
           />
           <ActionIcon
             variant="subtle"
@@ -140,22 +144,22 @@ export function Pairs({ field, path, data = {}, set }: InputProps) {
             aria-label={t('settings.remove')}
             onClick={() => {
               const { [key]: _, ...rest } = data
-              set(path, Object.keys(rest).length ? rest : undefined)
+              onChange(path, Object.keys(rest).length ? rest : undefined)
             }}
           >
-            <Remove size={18} />
+            <IconX size={18} />
           </ActionIcon>
         </div>
       ))}
       <div className={classes.line}>
         <TextInput
-          value={fresh}
+          value={newKey}
           placeholder={t('settings.name')}
           aria-label={t('settings.name')}
-          onChange={(event) => setFresh(event.currentTarget.value)}
+          onChange={(event) => setNewKey(event.currentTarget.value)}
           onBlur={add}
         />
-        <Button variant="default" onClick={add} disabled={!fresh.trim()}>
+        <Button variant="default" onClick={add} disabled={!newKey.trim()}>
           {t('settings.add')}
         </Button>
       </div>
@@ -164,47 +168,50 @@ export function Pairs({ field, path, data = {}, set }: InputProps) {
 }
 
 /** One value for all nodes, or one for each. */
-export function PerNode({ field, path, data, set }: InputProps) {
-  const { t } = useWords()
-  const around = useAround({ field, path })
-  const { nodes, offers } = useForm()
-  const how = data === undefined ? 'auto' : typeof data === 'string' ? 'same' : 'each'
-  const input = (label: string, value: string, write: (value: string) => void, at: string) => (
+export function PerNodeInput({ field, path, data, onChange }: InputProps) {
+  const { t } = useI18n()
+  const inputProps = useInputProps({ field, path })
+  const { nodes, getSuggestions } = useForm()
+  const mode = data === undefined ? 'auto' : typeof data === 'string' ? 'same' : 'each'
+  const renderInput = (label: string, value: string, onInput: (value: string) => void, inputPath: string) => (
     <Autocomplete
-      key={at}
+      key={inputPath}
       label={label}
       value={value}
-      data={[...offers(at)]}
-      onChange={write}
+      data={[...getSuggestions(inputPath)]}
+      onChange={onInput}
       autoComplete="off"
     />
   )
   return (
-    <Input.Wrapper label={around.label} description={around.description} error={around.error}>
+    <Input.Wrapper label={inputProps.label} description={inputProps.description} error={inputProps.error}>
       <SegmentedControl
         size="xs"
         mt={4}
-        value={how}
-        data={['auto', 'same', 'each'].map((one) => ({ value: one, label: t(`settings.interface_${one}`) }))}
+        value={mode}
+        data={['auto', 'same', 'each'].map((mode) => ({
+          value: mode,
+          label: t(`settings.interface_${mode}`),
+        }))}
         onChange={(next) =>
-          set(
+          onChange(
             path,
             next === 'auto'
               ? undefined
               : next === 'same'
                 ? ''
-                : Object.fromEntries(nodes.map((one) => [one, ''])),
+                : Object.fromEntries(nodes.map((node) => [node, ''])),
           )
         }
       />
-      {how === 'same' && input('', data, (value) => set(path, value), path)}
-      {how === 'each' && (
+      {mode === 'same' && renderInput('', data, (value) => onChange(path, value), path)}
+      {mode === 'each' && (
         <div className={classes.line}>
           {[...new Set([...nodes, ...Object.keys(data)])].map((node) =>
-            input(
+            renderInput(
               node,
               data[node] ?? '',
-              (value) => set(path, { ...data, [node]: value }),
+              (value) => onChange(path, { ...data, [node]: value }),
               `${path}.${node}`,
             ),
           )}

@@ -2,67 +2,78 @@
 import type { DescMessage } from '@bufbuild/protobuf'
 import { Select, Switch } from '@mantine/core'
 import { useState } from 'react'
-import { useWords } from '../i18n/format'
-import { List, Pairs, PerNode } from './CollectionInputs'
+import { useI18n } from '../i18n/format'
+import { ListInput, MapInput, PerNodeInput } from './CollectionInputs'
 import { useForm } from './context'
 import classes from './Fields.module.css'
-import { useNames } from './labels'
-import type { Data } from './manifests'
-import { Plain } from './ScalarInput'
-import { type Field, fieldsOf, isPerNode, type Union, unionsOf } from './schema'
+import { useFieldLabels } from './labels'
+import type { FieldData } from './manifests'
+import { ScalarInput } from './ScalarInput'
+import { type Field, getFields, getUnions, isPerNode, type Union } from './schema'
 
 interface FieldsProps {
   message: DescMessage
   /** Where the message stands: spec.failover */
   path: string
-  data: Data
-  set: (path: string, value: Data) => void
+  data: FieldData
+  onChange: (path: string, value: FieldData) => void
   /** Fields that stand elsewhere on the page. */
-  without?: readonly string[]
+  omit?: readonly string[]
 }
 
-export function Fields({ message, path, data, set, without = [] }: FieldsProps) {
-  const unions = unionsOf(message)
-  const wide = unions.filter((one) => one.required)
-  const chosen = (one: Union) => one.names.find((name) => data?.[name] !== undefined)
-  const shown = fieldsOf(message).filter(({ name, many, value }) => {
-    if (without.includes(name) || wide.some((one) => one.names.includes(name))) return false
-    const barred = unions.some(
-      (one) =>
-        !one.required &&
-        one.names.includes(name) &&
-        one.names.some((other) => other !== name && data?.[other]),
+export function Fields({ message, path, data, onChange, omit = [] }: FieldsProps) {
+  const unions = getUnions(message)
+  const requiredUnions = unions.filter((union) => union.required)
+  const getSelected = (union: Union) => union.names.find((name) => data?.[name] !== undefined)
+  const visible = getFields(message).filter(({ name, cardinality, valueType }) => {
+    if (omit.includes(name) || requiredUnions.some((union) => union.names.includes(name))) return false
+    const excluded = unions.some(
+      (union) =>
+        !union.required &&
+        union.names.includes(name) &&
+        union.names.some((other) => other !== name && data?.[other]),
     )
-    return !barred || (many === 'one' && value !== 'message' && data?.[name] !== undefined)
+    return !excluded || (cardinality === 'one' && valueType !== 'message' && data?.[name] !== undefined)
   })
   const { kind, faults } = useForm()
-  const { t } = useWords()
-  const { name } = useNames()
+  const { t } = useI18n()
+  const { getLabel } = useFieldLabels()
   // Decided once: a field that somebody types in stays where it is.
-  const [usual] = useState(() => usualOf(kind === 'Cluster' ? [] : shown, data)) // its profile decides the rest
-  const [rare, first] = [
-    shown.filter((one) => usual.has(one.name)),
-    shown.filter((one) => !usual.has(one.name)),
+  const [defaulted] = useState(() => findDefaultedFields(kind === 'Cluster' ? [] : visible, data)) // its profile decides the rest
+  const [advanced, basic] = [
+    visible.filter((field) => defaulted.has(field.name)),
+    visible.filter((field) => !defaulted.has(field.name)),
   ]
-  const one = (field: Field) => (
-    <One key={field.name} field={field} path={`${path}.${field.name}`} data={data?.[field.name]} set={set} />
+  const renderField = (field: Field) => (
+    <FieldInput
+      key={field.name}
+      field={field}
+      path={`${path}.${field.name}`}
+      data={data?.[field.name]}
+      onChange={onChange}
+    />
   )
   return (
     <div className={classes.fields}>
-      {wide.map((one) => (
-        <Either key={one.names.join()} of={one} {...{ message, path, data, set }} chosen={chosen(one)} />
+      {requiredUnions.map((union) => (
+        <UnionInput
+          key={union.names.join()}
+          union={union}
+          {...{ message, path, data, onChange }}
+          selected={getSelected(union)}
+        />
       ))}
-      {first.map(one)}
-      {rare.length > 0 && (
+      {basic.map(renderField)}
+      {advanced.length > 0 && (
         <details
           className={classes.more}
-          open={rare.some((field) => faults.has(`${path}.${field.name}`)) || undefined}
+          open={advanced.some((field) => faults.has(`${path}.${field.name}`)) || undefined}
         >
           <summary>
             {t('settings.more')}{' '}
-            <span className="quiet">{rare.map((field) => name(field.name)).join(', ')}</span>
+            <span className="quiet">{advanced.map((field) => getLabel(field.name)).join(', ')}</span>
           </summary>
-          <div className={classes.fields}>{rare.map(one)}</div>
+          <div className={classes.fields}>{advanced.map(renderField)}</div>
         </details>
       )}
     </div>
@@ -70,104 +81,123 @@ export function Fields({ message, path, data, set, without = [] }: FieldsProps) 
 }
 
 /** Fields that stand at their default, which is what most people want; none if there would be no others. */
-function usualOf(fields: readonly Field[], data: Data): ReadonlySet<string> {
-  const found = fields.filter(
-    ({ name, rule, value }) =>
+function findDefaultedFields(fields: readonly Field[], data: FieldData): ReadonlySet<string> {
+  const defaulted = fields.filter(
+    ({ name, rule, valueType }) =>
       rule.defaultValue !== '' &&
-      ['duration', 'number', 'text'].includes(value) &&
+      ['duration', 'number', 'text'].includes(valueType) &&
       (data?.[name] === undefined || String(data[name]) === rule.defaultValue),
   )
-  return new Set(found.length === fields.length ? [] : found.map((one) => one.name))
+  return new Set(defaulted.length === fields.length ? [] : defaulted.map((field) => field.name))
 }
 
-interface OneProps {
+interface FieldInputProps {
   field: Field
   path: string
-  data: Data
-  set: (path: string, value: Data) => void
+  data: FieldData
+  onChange: (path: string, value: FieldData) => void
 }
 
-function One({ field, path, data, set }: OneProps) {
-  if (field.many === 'map') return <Pairs field={field} path={path} data={data} set={set} />
-  if (field.many === 'list') return <List field={field} path={path} data={data} set={set} />
-  if (!field.message) return <Plain field={field} path={path} data={data} set={set} />
-  if (isPerNode(field.message)) return <PerNode field={field} path={path} data={data} set={set} />
-  return <Part field={field} message={field.message} path={path} data={data} set={set} />
+function FieldInput({ field, path, data, onChange }: FieldInputProps) {
+  if (field.cardinality === 'map')
+    return <MapInput field={field} path={path} data={data} onChange={onChange} />
+  if (field.cardinality === 'list')
+    return <ListInput field={field} path={path} data={data} onChange={onChange} />
+  if (!field.message) return <ScalarInput field={field} path={path} data={data} onChange={onChange} />
+  if (isPerNode(field.message))
+    return <PerNodeInput field={field} path={path} data={data} onChange={onChange} />
+  return <NestedMessage field={field} message={field.message} path={path} data={data} onChange={onChange} />
 }
 
 /** A message in a message. One that may be absent has a switch. */
-function Part({ field, message, path, data, set }: OneProps & { message: DescMessage }) {
+function NestedMessage({ field, message, path, data, onChange }: FieldInputProps & { message: DescMessage }) {
   const { kind, faults } = useForm()
-  const { name, meaning } = useNames()
-  const always = field.rule.required || field.rule.defaultValue !== ''
+  const { getLabel, getDescription } = useFieldLabels()
+  const alwaysPresent = field.rule.required || field.rule.defaultValue !== ''
   return (
     <fieldset className={classes.part}>
-      {always ? (
-        <legend>{name(field.name)}</legend>
+      {alwaysPresent ? (
+        <legend>{getLabel(field.name)}</legend>
       ) : (
         <Switch
-          label={name(field.name)}
-          description={meaning(kind, path).replace(/^Absent/, 'Off')}
+          label={getLabel(field.name)}
+          description={getDescription(kind, path).replace(/^Absent/, 'Off')}
           checked={data !== undefined}
           error={faults.get(path)}
-          onChange={(event) => set(path, event.currentTarget.checked ? begun(message) : undefined)}
+          onChange={(event) =>
+            onChange(path, event.currentTarget.checked ? createInitialValue(message) : undefined)
+          }
         />
       )}
-      {(always || data !== undefined) && <Fields message={message} path={path} data={data} set={set} />}
+      {(alwaysPresent || data !== undefined) && (
+        <Fields message={message} path={path} data={data} onChange={onChange} />
+      )}
     </fieldset>
   )
 }
 
 /** What a new message begins with: the first of what one must choose from. */
-export function begun(message: DescMessage): Data {
-  const made: Data = {}
-  for (const one of unionsOf(message)) {
-    const first = fieldsOf(message).find((field) => field.name === one.names[0])
-    if (one.required && first) made[first.name] = empty(first)
+export function createInitialValue(message: DescMessage): FieldData {
+  const result: FieldData = {}
+  for (const union of getUnions(message)) {
+    const first = getFields(message).find((field) => field.name === union.names[0])
+    if (union.required && first) result[first.name] = createEmptyValue(first)
   }
-  return made
+  return result
 }
 
-function empty(field: Field): Data {
-  if (field.many === 'list') return []
-  if (field.message) return begun(field.message)
-  return field.value === 'text' ? '' : undefined
+function createEmptyValue(field: Field): FieldData {
+  if (field.cardinality === 'list') return []
+  if (field.message) return createInitialValue(field.message)
+  return field.valueType === 'text' ? '' : undefined
 }
 
-interface EitherProps extends FieldsProps {
-  of: Union
-  chosen?: string
+interface UnionInputProps extends FieldsProps {
+  union: Union
+  selected?: string
 }
 
 /** One of several fields must be given: which one, and then that one. */
-function Either({ of, message, path, data, set, chosen }: EitherProps) {
-  const { t } = useWords()
+function UnionInput({ union, message, path, data, onChange, selected }: UnionInputProps) {
+  const { t } = useI18n()
   const { kind, faults } = useForm()
-  const { name, meaning } = useNames()
-  const fields = fieldsOf(message).filter((field) => of.names.includes(field.name))
-  const field = fields.find((one) => one.name === chosen)
-  const choose = (wanted: string | null) => {
-    const next = fields.find((one) => one.name === wanted)
+  const { getLabel, getDescription } = useFieldLabels()
+  const fields = getFields(message).filter((field) => union.names.includes(field.name))
+  const field = fields.find((candidate) => candidate.name === selected)
+  const select = (fieldName: string | null) => {
+    const next = fields.find((candidate) => candidate.name === fieldName)
     if (!next) return
-    const others = Object.entries(data ?? {}).filter(([other]) => !of.names.includes(other))
-    set(path, { ...Object.fromEntries(others), [next.name]: empty(next) })
+    const others = Object.entries(data ?? {}).filter(([other]) => !union.names.includes(other))
+    onChange(path, { ...Object.fromEntries(others), [next.name]: createEmptyValue(next) })
   }
   return (
     <>
       <Select
         label={t('settings.either')}
-        description={field && meaning(kind, `${path}.${field.name}`)}
-        data={fields.map((one) => ({ value: one.name, label: name(one.name) }))}
-        value={chosen ?? null}
-        onChange={choose}
+        description={field && getDescription(kind, `${path}.${field.name}`)}
+        data={fields.map((option) => ({ value: option.name, label: getLabel(option.name) }))}
+        value={selected ?? null}
+        onChange={select}
         allowDeselect={false}
         searchable={fields.length > 6}
         error={faults.get(path)}
       />
-      {field?.message && !isPerNode(field.message) && field.many === 'one' ? (
-        <Fields message={field.message} path={`${path}.${field.name}`} data={data?.[field.name]} set={set} />
+      {field?.message && !isPerNode(field.message) && field.cardinality === 'one' ? (
+        <Fields
+          message={field.message}
+          path={`${path}.${field.name}`}
+          data={data?.[field.name]}
+          onChange={onChange}
+        />
       ) : (
-        field && <One field={field} path={`${path}.${field.name}`} data={data?.[field.name]} set={set} />
+        field && (
+          <FieldInput
+            field={field}
+            path={`${path}.${field.name}`}
+            data={data?.[field.name]}
+            onChange={onChange}
+          />
+        )
       )}
     </>
   )

@@ -1,85 +1,95 @@
 import { TextInput } from '@mantine/core'
 import type { InventoryResponse } from '../generated/hasys/v1/api_pb'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import { FormContext } from './context'
 import type { Draft } from './draft'
 import { Fields } from './Fields'
-import { keyOf, type Manifest, withValue } from './manifests'
+import { getManifestKey, type Manifest, withValue } from './manifests'
 import type { Faults } from './Review'
 import { SPECS } from './schema'
-import { lacking, useOffers } from './suggestions'
-import { sentencesOf, WATCHED } from './summary'
+import { findNodesMissing, useSuggestions } from './suggestions'
+import { RESTARTABLE_KINDS, summarizeManifest } from './summary'
 
 /** Kinds whose objects have their names from elsewhere. */
-const NAMED = ['Group', 'Cluster', 'Fencing']
+const KINDS_WITH_FIXED_NAME = ['Group', 'Cluster', 'Fencing']
 
 export interface ObjectFormProps {
   draft: Draft
-  one: Manifest
+  manifest: Manifest
   /** Takes the changed object. */
-  put: (next: Manifest) => void
+  onChange: (next: Manifest) => void
   faults: Faults
   /** Nodes of the cluster that can run something. */
   members: readonly string[]
   inventories: readonly InventoryResponse[]
-  commands: boolean
+  canEditCommands: boolean
 }
 
 /** Every setting of one object, and what they mean together. */
-export function ObjectForm({ draft, one, put, faults, members, inventories, commands }: ObjectFormProps) {
-  const { t, said } = useWords()
-  const offers = useOffers(one, draft.items, members, inventories)
-  const message = SPECS.get(one.kind)
-  const stored = draft.before?.some((other) => keyOf(other) === keyOf(one)) ?? false
-  const own = faults.get(keyOf(one)) ?? new Map<string, string>()
+export function ObjectForm({
+  draft,
+  manifest,
+  onChange,
+  faults,
+  members,
+  inventories,
+  canEditCommands,
+}: ObjectFormProps) {
+  const { t, localize } = useI18n()
+  const getSuggestions = useSuggestions(manifest, draft.items, members, inventories)
+  const message = SPECS.get(manifest.kind)
+  const stored = draft.original?.some((other) => getManifestKey(other) === getManifestKey(manifest)) ?? false
+  const objectFaults = faults.get(getManifestKey(manifest)) ?? new Map<string, string>()
   const group = draft.items.find((other) => other.kind === 'Group')
   const nodes = (group?.spec.nodes ?? []).map((node: { name: string }) => node.name)
   if (!message) return null
-  const whole = [...own].filter(([path]) => !path.startsWith('spec.') && path !== 'metadata.name')
+  const generalFaults = [...objectFaults].filter(
+    ([path]) => !path.startsWith('spec.') && path !== 'metadata.name',
+  )
   return (
     <FormContext.Provider
       value={{
-        kind: one.kind,
-        faults: own,
-        offers,
-        lacking: (path, value) => lacking(one.kind, path, value, nodes, inventories),
+        kind: manifest.kind,
+        faults: objectFaults,
+        getSuggestions,
+        findNodesMissing: (path, value) => findNodesMissing(manifest.kind, path, value, nodes, inventories),
         nodes,
         stored,
-        commands,
+        canEditCommands,
       }}
     >
       <div className="stack">
-        {!NAMED.includes(one.kind) && !stored && (
+        {!KINDS_WITH_FIXED_NAME.includes(manifest.kind) && !stored && (
           <TextInput
             label={t('settings.name')}
             description={t('settings.nameHint')}
-            value={one.metadata.name}
+            value={manifest.metadata.name}
             onChange={(event) =>
-              put({
-                ...one,
-                metadata: { ...one.metadata, name: event.currentTarget.value.trim().toLowerCase() },
+              onChange({
+                ...manifest,
+                metadata: { ...manifest.metadata, name: event.currentTarget.value.trim().toLowerCase() },
               })
             }
-            error={own.get('metadata.name') && said(own.get('metadata.name') ?? '')}
+            error={objectFaults.get('metadata.name') && localize(objectFaults.get('metadata.name') ?? '')}
             withAsterisk
             autoComplete="off"
             spellCheck={false}
           />
         )}
-        {whole.map(([path, text]) => (
+        {generalFaults.map(([path, text]) => (
           <p key={path} className="warn" role="alert">
-            {said(text)}
+            {localize(text)}
           </p>
         ))}
         <Fields
           message={message}
           path="spec"
-          data={one.spec}
-          set={(path, value) => put(settled(withValue(one, path, value), draft.items))}
-          without={hidden(one)}
+          data={manifest.spec}
+          onChange={(path, value) => onChange(syncRestartSpec(withValue(manifest, path, value), draft.items))}
+          omit={getHiddenFields(manifest)}
         />
         <ul className="quiet small" aria-live="polite" aria-label={t('settings.means')}>
-          {sentencesOf(one, t).map((text) => (
+          {summarizeManifest(manifest, t).map((text) => (
             <li key={text}>{text}</li>
           ))}
         </ul>
@@ -89,15 +99,19 @@ export function ObjectForm({ draft, one, put, faults, members, inventories, comm
 }
 
 /** A monitor says how to restart if that is its action, and only then. */
-function settled(one: Manifest, items: readonly Manifest[]): Manifest {
-  if (one.kind !== 'Monitor' || (one.spec.action === 'Restart') === (one.spec.restart !== undefined))
-    return one
-  const runs = items.find((other) => WATCHED.includes(other.kind))
-  const restart = one.spec.action === 'Restart' ? { resource: runs?.metadata.name ?? '' } : undefined
-  return withValue(one, 'spec.restart', restart)
+function syncRestartSpec(manifest: Manifest, items: readonly Manifest[]): Manifest {
+  if (
+    manifest.kind !== 'Monitor' ||
+    (manifest.spec.action === 'Restart') === (manifest.spec.restart !== undefined)
+  )
+    return manifest
+  const restartable = items.find((other) => RESTARTABLE_KINDS.includes(other.kind))
+  const restart =
+    manifest.spec.action === 'Restart' ? { resource: restartable?.metadata.name ?? '' } : undefined
+  return withValue(manifest, 'spec.restart', restart)
 }
 
-function hidden({ kind, spec }: Manifest): string[] {
+function getHiddenFields({ kind, spec }: Manifest): string[] {
   if (kind === 'Group') return ['mode'] // there is one that works
   return kind === 'Monitor' && spec.action !== 'Restart' ? ['restart'] : []
 }

@@ -3,33 +3,33 @@ import { Alert, Button, Modal } from '@mantine/core'
 import { notifications } from '@mantine/notifications'
 import { useMutation, useQuery } from '@tanstack/react-query'
 import { useEffect, useRef } from 'react'
-import { ask, Refused } from '../api/client'
-import { Command } from '../components/CodeBlock'
-import { Awaited } from '../components/WaitForGroups'
+import { ApiError, rpc } from '../api/client'
+import { CodeBlock } from '../components/CodeBlock'
+import { WaitForGroups } from '../components/WaitForGroups'
 import { Manifests } from '../generated/hasys/manager/v1/manager_pb'
 import { type Fault, Resources } from '../generated/hasys/v1/api_pb'
 import type { Object$ } from '../generated/hasys/v1/objects_pb'
-import { useWords } from '../i18n/format'
-import { type Draft, known, Overtaken, save, textOf } from './draft'
-import { type Effect, effectsOf } from './effects'
-import { useNames } from './labels'
-import { type Change, changesOf, differences, keyOf, type Manifest } from './manifests'
+import { useI18n } from '../i18n/format'
+import { type Draft, EditConflictError, fetchStoredObjects, saveDraft, serializeManifests } from './draft'
+import { type Effect, getEffects } from './effects'
+import { useFieldLabels } from './labels'
+import { type Change, diffManifests, diffValues, getManifestKey, type Manifest } from './manifests'
 import classes from './Review.module.css'
 
 /** Faults of the server and where they belong: KIND/NAME -> path -> text. */
 export type Faults = ReadonlyMap<string, ReadonlyMap<string, string>>
 
-export function faultsOf(faults: readonly Fault[]): Faults {
-  const made = new Map<string, Map<string, string>>()
+export function indexFaults(faults: readonly Fault[]): Faults {
+  const result = new Map<string, Map<string, string>>()
   for (const { key, field, message } of faults) {
     const name = `${key?.kind}/${key?.name}`
-    const fields = made.get(name) ?? new Map<string, string>()
-    made.set(name, fields.set(field, [fields.get(field), message].filter(Boolean).join('; ')))
+    const fields = result.get(name) ?? new Map<string, string>()
+    result.set(name, fields.set(field, [fields.get(field), message].filter(Boolean).join('; ')))
   }
-  return made
+  return result
 }
 
-interface Checked {
+interface ValidationResult {
   objects: readonly Object$[]
   yaml: string
   /** Why it cannot be stored by this person, through this manager. */
@@ -37,52 +37,56 @@ interface Checked {
 }
 
 /** Are these settings of the cluster itself? Only an administrator stores them, and a manager is none. */
-const isOfCluster = (draft: Draft) => !draft.group && !draft.fresh
+const isClusterSettings = (draft: Draft) => !draft.group && !draft.isNew
 
 /** Asks the manager to read the forms, and the cluster whether it would take them. */
-async function check(draft: Draft): Promise<Checked> {
-  const read = await ask(Manifests.method.read, { text: textOf(draft.items), rules: isOfCluster(draft) })
-  const wrong = read.faults.flatMap(({ fault }) => fault ?? [])
-  if (wrong.length) throw new Wrong(wrong)
+async function validate(draft: Draft): Promise<ValidationResult> {
+  const parsed = await rpc(Manifests.method.read, {
+    text: serializeManifests(draft.items),
+    rules: isClusterSettings(draft),
+  })
+  const faults = parsed.faults.flatMap(({ fault }) => fault ?? [])
+  if (faults.length) throw new ValidationError(faults)
   try {
-    await ask(
+    await rpc(
       Resources.method.apply,
-      { objects: read.objects, dryRun: true, prune: !draft.fresh },
+      { objects: parsed.objects, dryRun: true, prune: !draft.isNew },
       draft.cluster,
     )
   } catch (error) {
-    const found = error instanceof Refused ? (error.refusal?.faults?.faults ?? []) : []
+    const faults = error instanceof ApiError ? (error.refusal?.faults?.faults ?? []) : []
     const denied =
-      (error instanceof Refused && error.code === 'denied') || found.some(({ message }) => isDenial(message))
-    if (!denied) throw found.length ? new Wrong(found) : error
+      (error instanceof ApiError && error.code === 'denied') ||
+      faults.some(({ message }) => isDenial(message))
+    if (!denied) throw faults.length ? new ValidationError(faults) : error
     return {
-      ...read,
-      yaml: isOfCluster(draft) ? await changed(draft) : read.yaml,
-      denied: found.find(({ message }) => isDenial(message))?.message ?? String((error as Error).message),
+      ...parsed,
+      yaml: isClusterSettings(draft) ? await getChangedYaml(draft) : parsed.yaml,
+      denied: faults.find(({ message }) => isDenial(message))?.message ?? String((error as Error).message),
     }
   }
-  return { ...read, denied: '' }
+  return { ...parsed, denied: '' }
 }
 
 /** Only these are typed: who runs the command changes nothing else. */
-async function changed({ changes }: Draft): Promise<string> {
+async function getChangedYaml({ changes }: Draft): Promise<string> {
   const items = changes.flatMap(({ after }) => after ?? [])
-  return items.length ? (await ask(Manifests.method.read, { text: textOf(items) })).yaml : ''
+  return items.length ? (await rpc(Manifests.method.read, { text: serializeManifests(items) })).yaml : ''
 }
 
 /** What an administrator types on a node in place of this person. */
-function commandOf(draft: Draft, yaml: string): string {
+function buildApplyCommand(draft: Draft, yaml: string): string {
   const prune = draft.group ? '--prune ' : ''
-  const gone = isOfCluster(draft) ? draft.changes.filter(({ after }) => !after) : []
+  const deleted = isClusterSettings(draft) ? draft.changes.filter(({ after }) => !after) : []
   return [
     ...(yaml ? [`hasys apply ${prune}-f - <<'END'\n${yaml}END`] : []),
-    ...gone.map(({ before }) => `hasys delete ${before?.kind.toLowerCase()}/${before?.metadata.name}`),
+    ...deleted.map(({ before }) => `hasys delete ${before?.kind.toLowerCase()}/${before?.metadata.name}`),
   ].join('\n')
 }
 
-class Wrong extends Error {
+class ValidationError extends Error {
   constructor(readonly faults: readonly Fault[]) {
-    super(faults.map((one) => `${one.key?.name} ${one.field}: ${one.message}`).join('\n'))
+    super(faults.map((fault) => `${fault.key?.name} ${fault.field}: ${fault.message}`).join('\n'))
   }
 }
 
@@ -92,38 +96,38 @@ interface ReviewProps {
   draft: Draft
   /** Node that has the group now; empty: it runs nowhere. */
   active: string
-  show: (faults: Faults) => void
+  onFaults: (faults: Faults) => void
   /** After everything is stored. */
-  saved?: () => void
+  onSaved?: () => void
 }
 
-export function Review({ draft, active, show, saved }: ReviewProps) {
-  const { t, said } = useWords()
-  const checking = useMutation({
-    mutationFn: () => check(draft),
-    onMutate: () => show(new Map()),
-    onError: (error) => error instanceof Wrong && show(faultsOf(error.faults)),
+export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
+  const { t, localize } = useI18n()
+  const validation = useMutation({
+    mutationFn: () => validate(draft),
+    onMutate: () => onFaults(new Map()),
+    onError: (error) => error instanceof ValidationError && onFaults(indexFaults(error.faults)),
   })
-  const saving = useMutation({
-    mutationFn: (objects: readonly Object$[]) => save(draft, objects),
+  const saveMutation = useMutation({
+    mutationFn: (objects: readonly Object$[]) => saveDraft(draft, objects),
     onSuccess: async () => {
       notifications.show({ message: t('review.saved'), color: 'green' })
-      checking.reset()
-      saved?.()
+      validation.reset()
+      onSaved?.()
       await draft.reset()
     },
   })
   const close = () => {
-    checking.reset()
-    saving.reset()
+    validation.reset()
+    saveMutation.reset()
   }
   const { changes } = draft
-  const stored = async () => {
+  const handleApplied = async () => {
     notifications.show({ message: t('review.saved'), color: 'green' })
-    checking.reset()
+    validation.reset()
     await draft.reset()
   }
-  const overtaken = saving.error instanceof Overtaken
+  const hasConflict = saveMutation.error instanceof EditConflictError
   return (
     <div className={classes.bar}>
       <span className="quiet">{t('review.changes', { count: changes.length })}</span>
@@ -131,51 +135,58 @@ export function Review({ draft, active, show, saved }: ReviewProps) {
         <Button variant="default" disabled={!changes.length} onClick={() => draft.reset()}>
           {t('review.discard')}
         </Button>
-        <Button disabled={!changes.length} loading={checking.isPending} onClick={() => checking.mutate()}>
+        <Button disabled={!changes.length} loading={validation.isPending} onClick={() => validation.mutate()}>
           {t('review.open')}
         </Button>
       </span>
-      {checking.error && (
+      {validation.error && (
         <Alert color="red" role="alert" className={classes.wide} title={t('review.wrong')}>
-          {checking.error.message.split('\n').map((line) => (
-            <p key={line}>{said(line)}</p>
+          {validation.error.message.split('\n').map((line) => (
+            <p key={line}>{localize(line)}</p>
           ))}
         </Alert>
       )}
       <Modal
-        opened={checking.data !== undefined}
+        opened={validation.data !== undefined}
         onClose={close}
         size="xl"
         title={t('review.title')}
         closeButtonProps={{ 'aria-label': t('offer.close') }}
       >
-        {checking.data && (
+        {validation.data && (
           <div className="stack">
-            <Effects effects={effectsOf(changes, active)} />
+            <EffectList effects={getEffects(changes, active)} />
             {changes.map((change) => (
-              <Shown key={nameOf(change)} change={change} />
+              <ChangeDiff key={getChangeKey(change)} change={change} />
             ))}
-            {checking.data.denied ? (
+            {validation.data.denied ? (
               <>
-                <Command about={t('review.denied')} text={commandOf(draft, checking.data.yaml)} />
-                {draft.fresh ? (
-                  <Awaited cluster={draft.cluster} groups={groupsOf(draft)} made={() => saved?.()} />
+                <CodeBlock
+                  description={t('review.denied')}
+                  text={buildApplyCommand(draft, validation.data.yaml)}
+                />
+                {draft.isNew ? (
+                  <WaitForGroups
+                    cluster={draft.cluster}
+                    groups={getGroupNames(draft)}
+                    onCreated={() => onSaved?.()}
+                  />
                 ) : (
-                  <Typing draft={draft} stored={stored} />
+                  <WaitForApply draft={draft} onApplied={handleApplied} />
                 )}
               </>
             ) : (
               <>
-                {saving.error && (
+                {saveMutation.error && (
                   <Alert color="red" role="alert">
-                    {overtaken ? t('review.overtaken') : said(saving.error.message)}
+                    {hasConflict ? t('review.overtaken') : localize(saveMutation.error.message)}
                   </Alert>
                 )}
                 <div className="row" style={{ justifyContent: 'flex-end' }}>
                   <Button variant="default" onClick={close}>
                     {t('review.back')}
                   </Button>
-                  {overtaken ? (
+                  {hasConflict ? (
                     <Button
                       onClick={async () => {
                         await draft.reset()
@@ -186,8 +197,8 @@ export function Review({ draft, active, show, saved }: ReviewProps) {
                     </Button>
                   ) : (
                     <Button
-                      loading={saving.isPending}
-                      onClick={() => saving.mutate(checking.data.objects)}
+                      loading={saveMutation.isPending}
+                      onClick={() => saveMutation.mutate(validation.data.objects)}
                       data-autofocus
                     >
                       {t('review.save')}
@@ -203,42 +214,45 @@ export function Review({ draft, active, show, saved }: ReviewProps) {
   )
 }
 
-const groupsOf = ({ items }: Draft) =>
+const getGroupNames = ({ items }: Draft) =>
   items.filter(({ kind }) => kind === 'Group').map(({ metadata }) => metadata.name)
 
-const LOOK = 3000
+const POLL_INTERVAL_MS = 3000
 
 /** Waits until somebody has typed the command: then the page shows what is stored. */
-function Typing({ draft, stored }: { draft: Draft; stored: () => void }) {
-  const { t } = useWords()
+function WaitForApply({ draft, onApplied }: { draft: Draft; onApplied: () => void }) {
+  const { t } = useI18n()
   const { data } = useQuery({
     queryKey: ['typed', draft.cluster, draft.group],
-    queryFn: () => known(draft.cluster, draft.group),
-    refetchInterval: LOOK,
+    queryFn: () => fetchStoredObjects(draft.cluster, draft.group),
+    refetchInterval: POLL_INTERVAL_MS,
     gcTime: 0,
   })
-  const done = useRef(stored)
-  done.current = stored
+  const onAppliedRef = useRef(onApplied)
+  onAppliedRef.current = onApplied
   useEffect(() => {
-    const now = new Set(changesOf(draft.before ?? [], data?.manifests ?? draft.before ?? []).map(nameOf))
-    if (draft.changes.length && draft.changes.every((change) => now.has(nameOf(change)))) done.current()
+    const changedKeys = new Set(
+      diffManifests(draft.original ?? [], data?.manifests ?? draft.original ?? []).map(getChangeKey),
+    )
+    if (draft.changes.length && draft.changes.every((change) => changedKeys.has(getChangeKey(change))))
+      onAppliedRef.current()
   }, [data, draft])
   return <p className="quiet small">{t('review.waiting')}</p>
 }
 
-const nameOf = ({ before, after }: Change) => keyOf((after ?? before) as Manifest)
+const getChangeKey = ({ before, after }: Change) => getManifestKey((after ?? before) as Manifest)
 
 /** In words, what the service will feel. */
-function Effects({ effects }: { effects: Effect[] }) {
-  const { t } = useWords()
-  const felt = effects.filter((one) => one.felt)
+function EffectList({ effects }: { effects: Effect[] }) {
+  const { t } = useI18n()
+  const disruptive = effects.filter((effect) => effect.disruptive)
   return (
-    <div className={classes.effects} data-health={felt.length ? 'alone' : 'well'}>
-      <b>{t(felt.length ? 'review.felt' : 'review.unfelt')}</b>
+    <div className={classes.effects} data-health={disruptive.length ? 'alone' : 'well'}>
+      <b>{t(disruptive.length ? 'review.felt' : 'review.unfelt')}</b>
       <ul>
-        {[...felt, ...effects.filter((one) => !one.felt)].map((one) => (
-          <li key={`${one.what} ${one.name}`}>
-            {t(`effect.${one.what}`, { name: one.name, node: one.node })}
+        {[...disruptive, ...effects.filter((effect) => !effect.disruptive)].map((effect) => (
+          <li key={`${effect.kind} ${effect.name}`}>
+            {t(`effect.${effect.kind}`, { name: effect.name, node: effect.node })}
           </li>
         ))}
       </ul>
@@ -246,17 +260,17 @@ function Effects({ effects }: { effects: Effect[] }) {
   )
 }
 
-function Shown({ change: { before, after } }: { change: Change }) {
-  const { t } = useWords()
-  const { name } = useNames()
-  const one = after ?? before
-  if (!one) return null
-  const lines = before && after ? differences(before, after) : []
+function ChangeDiff({ change: { before, after } }: { change: Change }) {
+  const { t } = useI18n()
+  const { getLabel } = useFieldLabels()
+  const manifest = after ?? before
+  if (!manifest) return null
+  const lines = before && after ? diffValues(before, after) : []
   return (
     <section>
-      <b>{one.metadata.name}</b>{' '}
+      <b>{manifest.metadata.name}</b>{' '}
       <span className="quiet">
-        {t(`kind.${one.kind}`, { defaultValue: one.kind })}
+        {t(`kind.${manifest.kind}`, { defaultValue: manifest.kind })}
         {!before && ` · ${t('review.new')}`}
         {!after && ` · ${t('review.gone')}`}
       </span>
@@ -264,7 +278,7 @@ function Shown({ change: { before, after } }: { change: Change }) {
         <ul className={classes.lines}>
           {lines.map((line) => (
             <li key={line.path}>
-              <span className="quiet">{place(line.path, name)}</span>
+              <span className="quiet">{formatPath(line.path, getLabel)}</span>
               <span>
                 {line.before !== undefined && <del>{line.before}</del>}{' '}
                 {line.after !== undefined && <ins>{line.after}</ins>}
@@ -278,12 +292,15 @@ function Shown({ change: { before, after } }: { change: Change }) {
 }
 
 /** spec.nodes[0].priority -> Nodes 1 › Priority */
-function place(path: string, name: (field: string) => string): string {
+function formatPath(path: string, getLabel: (field: string) => string): string {
   return path
     .replace(/^spec\./, '')
     .split('.')
     .map((part) =>
-      part.replace(/^(\w+)(?:\[(\d+)\])?$/, (_, word, at) => name(word) + (at ? ` ${Number(at) + 1}` : '')),
+      part.replace(
+        /^(\w+)(?:\[(\d+)\])?$/,
+        (_, fieldName, index) => getLabel(fieldName) + (index ? ` ${Number(index) + 1}` : ''),
+      ),
     )
     .join(' › ')
 }

@@ -1,89 +1,92 @@
 import { Autocomplete, NumberInput, Select, Switch, TextInput } from '@mantine/core'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import { useForm } from './context'
-import { useNames } from './labels'
-import type { Data } from './manifests'
+import { useFieldLabels } from './labels'
+import type { FieldData } from './manifests'
 import type { Field } from './schema'
 
 export interface InputProps {
   field: Field
   path: string
-  data: Data
-  set: (path: string, value: Data) => void
+  data: FieldData
+  onChange: (path: string, value: FieldData) => void
 }
 
 /** What stands around every field: its name, what it means, its limits, and what is wrong with it. */
-export function useAround({ field, path }: Pick<InputProps, 'field' | 'path'>) {
-  const { t, said } = useWords()
+export function useInputProps({ field, path }: Pick<InputProps, 'field' | 'path'>) {
+  const { t, localize } = useI18n()
   const { kind, faults, stored } = useForm()
-  const { name, meaning } = useNames()
+  const { getLabel, getDescription } = useFieldLabels()
   const { rule } = field
-  const wrong = faults.get(path)
+  const fault = faults.get(path)
   const limits = [
-    meaning(kind, path),
-    rule.hasMinimum && rule.hasMaximum && field.value === 'number' && `${rule.minimum} – ${rule.maximum}`,
+    getDescription(kind, path),
+    rule.hasMinimum && rule.hasMaximum && field.valueType === 'number' && `${rule.minimum} – ${rule.maximum}`,
     rule.maxDuration && `${rule.minDuration || '0s'} – ${rule.maxDuration}`,
     rule.immutable && t(stored ? 'settings.fixed' : 'settings.never'),
   ]
   return {
-    label: name(field.name),
+    label: getLabel(field.name),
     description: limits.filter(Boolean).join(' · ') || undefined,
-    error: wrong && said(wrong),
+    error: fault && localize(fault),
     withAsterisk: rule.required,
     disabled: stored && rule.immutable,
   }
 }
 
 /** A field with one value. An empty one has its default. */
-export function Plain({ field, path, data, set }: InputProps) {
-  const around = useAround({ field, path })
-  const { t } = useWords()
-  const { offers, lacking } = useForm()
-  const { choice } = useNames()
-  const standard = field.rule.defaultValue
-  if (field.value === 'truth') {
-    const { withAsterisk: _, ...rest } = around
+export function ScalarInput({ field, path, data, onChange }: InputProps) {
+  const inputProps = useInputProps({ field, path })
+  const { t } = useI18n()
+  const { getSuggestions, findNodesMissing } = useForm()
+  const { getChoiceLabel } = useFieldLabels()
+  const defaultValue = field.rule.defaultValue
+  if (field.valueType === 'truth') {
+    const { withAsterisk: _, ...rest } = inputProps
     return (
       <Switch
         {...rest}
         checked={data ?? false}
-        onChange={(event) => set(path, event.currentTarget.checked || undefined)}
+        onChange={(event) => onChange(path, event.currentTarget.checked || undefined)}
       />
     )
   }
-  if (field.value === 'choice')
+  if (field.valueType === 'choice')
     return (
       <Select
-        {...around}
+        {...inputProps}
         data={field.choices
-          .filter((one) => one !== 'Unspecified')
-          .map((one) => ({ value: one, label: choice(one) }))}
-        value={data ?? (standard || field.choices[0])}
-        onChange={(value) => value && set(path, value)}
+          .filter((option) => option !== 'Unspecified')
+          .map((option) => ({ value: option, label: getChoiceLabel(option) }))}
+        value={data ?? (defaultValue || field.choices[0])}
+        onChange={(value) => value && onChange(path, value)}
         allowDeselect={false}
       />
     )
-  if (field.value === 'number')
+  if (field.valueType === 'number')
     return (
       <NumberInput
-        {...around}
+        {...inputProps}
         value={data ?? ''}
-        placeholder={standard}
-        onChange={(value) => set(path, value === '' ? undefined : Number(value))}
+        placeholder={defaultValue}
+        onChange={(value) => onChange(path, value === '' ? undefined : Number(value))}
         allowDecimal={false}
       />
     )
-  const without = typeof data === 'string' ? lacking(path, data) : []
-  const text = {
-    ...around,
-    error: around.error || (without.length > 0 && t('settings.lacking', { nodes: without.join(', ') })),
+  const nodesMissing = typeof data === 'string' ? findNodesMissing(path, data) : []
+  const textProps = {
+    ...inputProps,
+    error:
+      inputProps.error ||
+      (nodesMissing.length > 0 && t('settings.lacking', { nodes: nodesMissing.join(', ') })),
     value: data ?? '',
-    placeholder: standard,
+    placeholder: defaultValue,
     autoComplete: 'off',
     spellCheck: false,
   }
-  const offered = offers(path)
-  const write = (value: string) => set(path, value === '' && !field.rule.required ? undefined : value)
-  if (!offered.length) return <TextInput {...text} onChange={(event) => write(event.currentTarget.value)} />
-  return <Autocomplete {...text} data={[...offered]} onChange={write} />
+  const suggestions = getSuggestions(path)
+  const setText = (value: string) => onChange(path, value === '' && !field.rule.required ? undefined : value)
+  if (!suggestions.length)
+    return <TextInput {...textProps} onChange={(event) => setText(event.currentTarget.value)} />
+  return <Autocomplete {...textProps} data={[...suggestions]} onChange={setText} />
 }

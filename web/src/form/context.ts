@@ -1,33 +1,33 @@
 // What the fields of one form share.
 import { createContext, useContext } from 'react'
 
-export interface Form {
+export interface FormState {
   readonly kind: string
   /** Path of a field -> what is wrong there. */
   readonly faults: ReadonlyMap<string, string>
   /** What the cluster has that fits into a field: names of nodes, steps, interfaces. */
-  readonly offers: (path: string) => readonly string[]
+  readonly getSuggestions: (path: string) => readonly string[]
   /** Nodes of the group that lack what the field names. */
-  readonly lacking: (path: string, value: string) => readonly string[]
+  readonly findNodesMissing: (path: string, value: string) => readonly string[]
   /** Nodes that may run the group. */
   readonly nodes: readonly string[]
   /** The object is stored: some of its fields never change. */
   readonly stored: boolean
   /** May the person write what root runs on the nodes? */
-  readonly commands: boolean
+  readonly canEditCommands: boolean
 }
 
-export const FormContext = createContext<Form>({
+export const FormContext = createContext<FormState>({
   kind: '',
   faults: new Map(),
-  offers: () => [],
-  lacking: () => [],
+  getSuggestions: () => [],
+  findNodesMissing: () => [],
   nodes: [],
   stored: false,
-  commands: true,
+  canEditCommands: true,
 })
 
 export const useForm = () => useContext(FormContext)
 
 /** Without the places of a list: all items mean the same. */
-export const general = (path: string) => path.replace(/\[\d+\]/g, '[]')
+export const stripIndexes = (path: string) => path.replace(/\[\d+\]/g, '[]')

@@ -1,32 +1,32 @@
 // What somebody changes on a page before it is saved, beside what the cluster has stored.
 import { useQuery, useQueryClient } from '@tanstack/react-query'
 import { useCallback, useMemo, useState } from 'react'
-import { ask, Refused } from '../api/client'
+import { ApiError, rpc } from '../api/client'
 import { Manifests } from '../generated/hasys/manager/v1/manager_pb'
 import { type ApplyResponse, Resources } from '../generated/hasys/v1/api_pb'
 import type { Object$ } from '../generated/hasys/v1/objects_pb'
-import { type Change, changesOf, keyOf, type Manifest } from './manifests'
+import { type Change, diffManifests, getManifestKey, type Manifest } from './manifests'
 
-const ATTEMPTS = 4
+const MAX_ATTEMPTS = 4
 
-interface Known {
+interface StoredObjects {
   readonly objects: readonly Object$[]
   readonly manifests: readonly Manifest[]
 }
 
 /** Kinds that concern every group. */
-const OF_CLUSTER = ['Cluster', 'Fencing']
+const CLUSTER_KINDS = ['Cluster', 'Fencing']
 
 /** A group with all that belongs to it; without a name the settings of the cluster itself. */
-export async function known(cluster: string, group: string): Promise<Known> {
-  const asked = group ? [{ group }] : OF_CLUSTER.map((kind) => ({ kind }))
-  const answers = await Promise.all(asked.map((one) => ask(Resources.method.list, one, cluster)))
-  const own = answers
+export async function fetchStoredObjects(cluster: string, group: string): Promise<StoredObjects> {
+  const requests = group ? [{ group }] : CLUSTER_KINDS.map((kind) => ({ kind }))
+  const responses = await Promise.all(requests.map((request) => rpc(Resources.method.list, request, cluster)))
+  const settings = responses
     .flatMap(({ objects }) => objects)
     .filter(({ kind }) => kind.case !== 'event' && kind.case !== 'operation')
-  if (!own.length) return { objects: [], manifests: [] }
-  const { json } = await ask(Manifests.method.write, { objects: own })
-  return { objects: own, manifests: JSON.parse(json) }
+  if (!settings.length) return { objects: [], manifests: [] }
+  const { json } = await rpc(Manifests.method.write, { objects: settings })
+  return { objects: settings, manifests: JSON.parse(json) }
 }
 
 export interface Draft {
@@ -34,15 +34,15 @@ export interface Draft {
   /** Empty: the settings of the cluster itself, or `fresh`. */
   readonly group: string
   /** As stored when the page was opened; undefined: not heard yet. */
-  readonly before?: readonly Manifest[]
+  readonly original?: readonly Manifest[]
   readonly items: readonly Manifest[]
   readonly changes: readonly Change[]
-  readonly trouble: string
+  readonly error: string
   /** Of groups that are not there yet: nothing is compared, and nothing goes. */
-  readonly fresh?: boolean
+  readonly isNew?: boolean
   set(items: readonly Manifest[]): void
   /** One object, under the name that it had. */
-  put(item: Manifest, earlier?: Manifest): void
+  put(item: Manifest, previous?: Manifest): void
   undo?: () => void
   redo?: () => void
   /** Forget all changes, and read what is stored now. */
@@ -50,59 +50,66 @@ export interface Draft {
 }
 
 export function useDraft(cluster: string, group: string): Draft {
-  const queries = useQueryClient()
+  const queryClient = useQueryClient()
   const key = useMemo(() => ['draft', cluster, group], [cluster, group])
   const stored = useQuery({
     queryKey: key,
-    queryFn: () => known(cluster, group),
+    queryFn: () => fetchStoredObjects(cluster, group),
     staleTime: Number.POSITIVE_INFINITY, // what somebody edits does not change below his hands
     gcTime: 0,
   })
-  const [{ past, future }, setCourse] = useState<{ past: Course; future: Course }>({ past: [], future: [] })
-  const before = stored.data?.manifests
-  const items = past.at(-1) ?? before ?? []
-  const changes = useMemo(() => changesOf(before ?? [], items), [before, items])
+  const [{ past, future }, setHistory] = useState<{ past: UndoStack; future: UndoStack }>({
+    past: [],
+    future: [],
+  })
+  const original = stored.data?.manifests
+  const items = past.at(-1) ?? original ?? []
+  const changes = useMemo(() => diffManifests(original ?? [], items), [original, items])
   const set = useCallback(
-    (next: readonly Manifest[]) => setCourse((known) => ({ past: [...known.past, next], future: [] })),
+    (next: readonly Manifest[]) => setHistory((current) => ({ past: [...current.past, next], future: [] })),
     [],
   )
   return {
     cluster,
     group,
-    before,
+    original,
     items,
     changes,
-    trouble: stored.error?.message ?? '',
+    error: stored.error?.message ?? '',
     set,
-    put: (item, earlier = item) =>
+    put: (item, previous = item) =>
       set(
-        items.some((one) => keyOf(one) === keyOf(earlier))
-          ? items.map((one) => (keyOf(one) === keyOf(earlier) ? item : one))
+        items.some((other) => getManifestKey(other) === getManifestKey(previous))
+          ? items.map((other) => (getManifestKey(other) === getManifestKey(previous) ? item : other))
           : [...items, item],
       ),
-    undo: past.length ? () => setCourse({ past: past.slice(0, -1), future: [items, ...future] }) : undefined,
+    undo: past.length ? () => setHistory({ past: past.slice(0, -1), future: [items, ...future] }) : undefined,
     redo: future.length
-      ? () => setCourse({ past: [...past, ...future.slice(0, 1)], future: future.slice(1) })
+      ? () => setHistory({ past: [...past, ...future.slice(0, 1)], future: future.slice(1) })
       : undefined,
     async reset() {
-      await queries.refetchQueries({ queryKey: key })
-      setCourse({ past: [], future: [] })
+      await queryClient.refetchQueries({ queryKey: key })
+      setHistory({ past: [], future: [] })
     },
   }
 }
 
-type Course = readonly (readonly Manifest[])[]
+type UndoStack = readonly (readonly Manifest[])[]
 
 /** Of new groups, made elsewhere: by questions or from a text. */
-export function freshDraft(cluster: string, items: readonly Manifest[], set: Draft['set'] = () => {}): Draft {
+export function createNewDraft(
+  cluster: string,
+  items: readonly Manifest[],
+  set: Draft['set'] = () => {},
+): Draft {
   return {
     cluster,
     group: '',
-    before: [],
+    original: [],
     items,
-    changes: changesOf([], items),
-    trouble: '',
-    fresh: true,
+    changes: diffManifests([], items),
+    error: '',
+    isNew: true,
     set,
     put: () => {},
     reset: async () => set([]),
@@ -110,46 +117,50 @@ export function freshDraft(cluster: string, items: readonly Manifest[], set: Dra
 }
 
 /** As one text, which the manager reads like a file. */
-export const textOf = (items: readonly Manifest[]) => items.map((one) => JSON.stringify(one)).join('\n---\n')
+export const serializeManifests = (items: readonly Manifest[]) =>
+  items.map((item) => JSON.stringify(item)).join('\n---\n')
 
 /** Somebody else saved the same group since the page was opened. */
-export class Overtaken extends Error {}
+export class EditConflictError extends Error {}
 
 /** Store them all, or nothing, unless somebody else has changed any of them meanwhile. Raises `Overtaken`, `Refused`. */
-export async function save(draft: Draft, objects: readonly Object$[]): Promise<ApplyResponse> {
-  if (draft.fresh) return ask(Resources.method.apply, { objects: [...objects] }, draft.cluster)
+export async function saveDraft(draft: Draft, objects: readonly Object$[]): Promise<ApplyResponse> {
+  if (draft.isNew) return rpc(Resources.method.apply, { objects: [...objects] }, draft.cluster)
   for (let attempt = 1; ; attempt++) {
-    const now = await known(draft.cluster, draft.group)
-    if (changesOf(draft.before ?? [], now.manifests).length) throw new Overtaken()
+    const current = await fetchStoredObjects(draft.cluster, draft.group)
+    if (diffManifests(draft.original ?? [], current.manifests).length) throw new EditConflictError()
     try {
-      const request = { objects: objects.map((one) => conditional(one, now.objects)), prune: true }
-      const done = await ask(Resources.method.apply, request, draft.cluster)
+      const request = {
+        objects: objects.map((object) => withResourceVersion(object, current.objects)),
+        prune: true,
+      }
+      const response = await rpc(Resources.method.apply, request, draft.cluster)
       for (const { before, after } of draft.group ? [] : draft.changes)
         if (before && !after)
-          await ask(
+          await rpc(
             Resources.method.delete,
             { key: { kind: before.kind, name: before.metadata.name } },
             draft.cluster,
           )
-      return done
+      return response
     } catch (error) {
       // The version of an object grows with its state too: then it is no change of anybody's.
-      if (!(error instanceof Refused && error.code === 'conflict') || attempt === ATTEMPTS) throw error
+      if (!(error instanceof ApiError && error.code === 'conflict') || attempt === MAX_ATTEMPTS) throw error
     }
   }
 }
 
 /** The same object, to be stored only while the known version of it is the present one. */
-function conditional(object: Object$, known: readonly Object$[]): Object$ {
-  const old = known.find(
+function withResourceVersion(object: Object$, stored: readonly Object$[]): Object$ {
+  const existing = stored.find(
     ({ kind }) =>
       kind.case === object.kind.case && kind.value?.metadata?.name === object.kind.value?.metadata?.name,
   )
   const { kind } = object
-  if (!kind.value?.metadata || !old) return object
+  if (!kind.value?.metadata || !existing) return object
   const metadata = {
     ...kind.value.metadata,
-    resourceVersion: old.kind.value?.metadata?.resourceVersion ?? 0n,
+    resourceVersion: existing.kind.value?.metadata?.resourceVersion ?? 0n,
   }
   return { ...object, kind: { case: kind.case, value: { ...kind.value, metadata } } } as Object$
 }

@@ -1,18 +1,18 @@
 // What follows at once when changes are stored. Pure.
-import { type Change, differences, keyOf, type Manifest } from './manifests'
-import { fieldsOf, SPECS } from './schema'
+import { type Change, diffValues, getManifestKey, type Manifest } from './manifests'
+import { getFields, SPECS } from './schema'
 
 /** Does a change of this setting end what runs, so that it starts anew? The schema says it, and the drivers do it. */
-function restarts(kind: string, name: string): boolean {
+function requiresRestart(kind: string, name: string): boolean {
   const message = SPECS.get(kind)
   return (
-    message !== undefined && fieldsOf(message).some((field) => field.name === name && field.rule.restarts)
+    message !== undefined && getFields(message).some((field) => field.name === name && field.rule.restarts)
   )
 }
 
 export interface Effect {
   /** Its text is `effect.WHAT`. */
-  readonly what:
+  readonly kind:
     | 'starts'
     | 'stops'
     | 'restarts'
@@ -29,68 +29,76 @@ export interface Effect {
   /** The node that it leaves. */
   readonly node?: string
   /** Clients notice it. */
-  readonly felt: boolean
+  readonly disruptive: boolean
 }
 
-const isStep = (one: Manifest) => one.kind !== 'Group' && one.kind !== 'Monitor'
+const isStep = (manifest: Manifest) => manifest.kind !== 'Group' && manifest.kind !== 'Monitor'
 
 /** `active`: the node that has the group; empty: it runs nowhere, and nothing can stop. */
-export function effectsOf(changes: readonly Change[], active: string): Effect[] {
-  return changes.flatMap((change) => effectOf(change, active))
+export function getEffects(changes: readonly Change[], active: string): Effect[] {
+  return changes.flatMap((change) => getChangeEffects(change, active))
 }
 
-function effectOf({ before, after }: Change, active: string): Effect[] {
-  const one = after ?? before
-  if (!one) return []
-  const name = one.metadata.name
-  if (one.kind === 'Monitor') return [{ what: after ? 'watches' : 'unwatched', name, felt: false }]
-  if (one.kind === 'Cluster') return [{ what: 'times', name, felt: false }]
-  if (one.kind === 'Fencing') return [{ what: after ? 'fenced' : 'unfenced', name, felt: false }]
-  if (one.kind === 'Group') {
-    if (!before) return [{ what: 'created', name, felt: false }]
+function getChangeEffects({ before, after }: Change, active: string): Effect[] {
+  const manifest = after ?? before
+  if (!manifest) return []
+  const name = manifest.metadata.name
+  if (manifest.kind === 'Monitor') return [{ kind: after ? 'watches' : 'unwatched', name, disruptive: false }]
+  if (manifest.kind === 'Cluster') return [{ kind: 'times', name, disruptive: false }]
+  if (manifest.kind === 'Fencing') return [{ kind: after ? 'fenced' : 'unfenced', name, disruptive: false }]
+  if (manifest.kind === 'Group') {
+    if (!before) return [{ kind: 'created', name, disruptive: false }]
     const nodes: { name: string }[] = after?.spec.nodes ?? []
-    const left = active !== '' && !nodes.some((node) => node.name === active)
-    return [{ what: left ? 'leaves' : 'settings', name, node: left ? active : undefined, felt: left }]
+    const mustLeave = active !== '' && !nodes.some((node) => node.name === active)
+    return [
+      {
+        kind: mustLeave ? 'leaves' : 'settings',
+        name,
+        node: mustLeave ? active : undefined,
+        disruptive: mustLeave,
+      },
+    ]
   }
-  if (!after) return [{ what: 'stops', name, felt: active !== '' }]
-  if (!before) return [{ what: 'starts', name, felt: false }]
-  const changed = differences(before.spec, after.spec).map(({ path }) => path.split(/[.[]/)[0] ?? '')
-  if (active && changed.some((field) => restarts(one.kind, field)))
-    return [{ what: 'restarts', name, felt: true }]
-  const flow = changed.length > 0 && changed.every((field) => field === 'after' || field === 'onStartFailure')
-  return [{ what: flow ? 'order' : 'settings', name, felt: false }]
+  if (!after) return [{ kind: 'stops', name, disruptive: active !== '' }]
+  if (!before) return [{ kind: 'starts', name, disruptive: false }]
+  const changed = diffValues(before.spec, after.spec).map(({ path }) => path.split(/[.[]/)[0] ?? '')
+  if (active && changed.some((field) => requiresRestart(manifest.kind, field)))
+    return [{ kind: 'restarts', name, disruptive: true }]
+  const orderOnly =
+    changed.length > 0 && changed.every((field) => field === 'after' || field === 'onStartFailure')
+  return [{ kind: orderOnly ? 'order' : 'settings', name, disruptive: false }]
 }
 
 /** Steps that start after this one, whether directly or not. */
-export function followers(name: string, items: readonly Manifest[]): string[] {
-  const found = new Set<string>()
-  const look = (one: string) => {
+export function findDependents(name: string, items: readonly Manifest[]): string[] {
+  const dependents = new Set<string>()
+  const visit = (dependency: string) => {
     for (const step of items.filter(isStep))
-      if (step.spec.after?.includes(one) && !found.has(step.metadata.name)) {
-        found.add(step.metadata.name)
-        look(step.metadata.name)
+      if (step.spec.after?.includes(dependency) && !dependents.has(step.metadata.name)) {
+        dependents.add(step.metadata.name)
+        visit(step.metadata.name)
       }
   }
-  look(name)
-  return [...found]
+  visit(name)
+  return [...dependents]
 }
 
 /** Would an arrow between them close a circle? */
-export function closesCircle(from: string, to: string, items: readonly Manifest[]): boolean {
-  return from === to || followers(to, items).includes(from)
+export function wouldCreateCycle(from: string, to: string, items: readonly Manifest[]): boolean {
+  return from === to || findDependents(to, items).includes(from)
 }
 
 /** Without the step; who waited for it waits for what it waited for. */
-export function withoutStep(name: string, items: readonly Manifest[]): Manifest[] {
-  const gone = items.find((one) => isStep(one) && one.metadata.name === name)
-  if (!gone) return [...items]
+export function removeStep(name: string, items: readonly Manifest[]): Manifest[] {
+  const removed = items.find((item) => isStep(item) && item.metadata.name === name)
+  if (!removed) return [...items]
   return items
-    .filter((one) => keyOf(one) !== keyOf(gone))
-    .map((one) => {
-      const after: string[] = one.spec.after ?? []
-      if (!after.includes(name)) return one
-      const joined = [...new Set([...after.filter((other) => other !== name), ...(gone.spec.after ?? [])])]
-      return withAfter(one, joined)
+    .filter((item) => getManifestKey(item) !== getManifestKey(removed))
+    .map((item) => {
+      const after: string[] = item.spec.after ?? []
+      if (!after.includes(name)) return item
+      const merged = [...new Set([...after.filter((other) => other !== name), ...(removed.spec.after ?? [])])]
+      return withAfter(item, merged)
     })
 }
 
@@ -100,16 +108,16 @@ export function withAfter(step: Manifest, after: readonly string[]): Manifest {
 }
 
 /** With the changed step in place of the earlier one; arrows follow a new name. */
-export function renamed(earlier: Manifest, next: Manifest, items: readonly Manifest[]): Manifest[] {
-  const [old, name] = [earlier.metadata.name, next.metadata.name]
-  return items.map((one) => {
-    if (one === earlier) return next
-    const after: string[] = one.spec.after ?? []
-    return old !== name && after.includes(old)
+export function replaceStep(previous: Manifest, next: Manifest, items: readonly Manifest[]): Manifest[] {
+  const [oldName, name] = [previous.metadata.name, next.metadata.name]
+  return items.map((item) => {
+    if (item === previous) return next
+    const after: string[] = item.spec.after ?? []
+    return oldName !== name && after.includes(oldName)
       ? withAfter(
-          one,
-          after.map((other) => (other === old ? name : other)),
+          item,
+          after.map((other) => (other === oldName ? name : other)),
         )
-      : one
+      : item
   })
 }

@@ -2,9 +2,9 @@
 
 import meanings from 'virtual:meanings'
 import { useMemo } from 'react'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import korean from '../i18n/schema.ko.json'
-import { general } from './context'
+import { stripIndexes } from './context'
 
 const KOREAN: {
   names: Record<string, string>
@@ -12,32 +12,34 @@ const KOREAN: {
   meanings: Record<string, string>
 } = korean
 
-const SHORT = new Set(['cpu', 'http', 'ip', 'rtt', 'tcp', 'ttl', 'url'])
+const ACRONYMS = new Set(['cpu', 'http', 'ip', 'rtt', 'tcp', 'ttl', 'url'])
 
 /** Choices that are called so elsewhere, like the schedulers of ipvsadm. */
-const PLAIN = /^[a-z]+$/
+const VERBATIM_CHOICE = /^[a-z]+$/
 
 /** stopTimeout -> Stop timeout */
-export function spaced(name: string): string {
-  if (SHORT.has(name)) return name.toUpperCase()
+export function humanize(name: string): string {
+  if (ACRONYMS.has(name)) return name.toUpperCase()
   const words = name
     .replace(/([a-z])([A-Z])/g, '$1 $2')
     .replace(/(?<= )[A-Z](?=[a-z])/g, (letter) => letter.toLowerCase())
   return words.charAt(0).toUpperCase() + words.slice(1)
 }
 
-export function useNames() {
-  const { language } = useWords()
+export function useFieldLabels() {
+  const { language } = useI18n()
   return useMemo(() => {
-    const ko = language === 'ko'
+    const isKorean = language === 'ko'
     return {
-      name: (field: string) => (ko && KOREAN.names[field]) || spaced(field),
-      choice: (value: string) => (ko && KOREAN.choices[value]) || (PLAIN.test(value) ? value : spaced(value)),
+      getLabel: (field: string) => (isKorean && KOREAN.names[field]) || humanize(field),
+      getChoiceLabel: (value: string) =>
+        (isKorean && KOREAN.choices[value]) || (VERBATIM_CHOICE.test(value) ? value : humanize(value)),
       /** Empty: the name says it all. */
-      meaning(kind: string, path: string): string {
-        const text = meanings[`${kind} ${general(path)}`] ?? meanings[`${kind} ${general(path)}[]`] ?? ''
-        const said = (ko && KOREAN.meanings[text]) || text
-        return said.charAt(0).toUpperCase() + said.slice(1)
+      getDescription(kind: string, path: string): string {
+        const text =
+          meanings[`${kind} ${stripIndexes(path)}`] ?? meanings[`${kind} ${stripIndexes(path)}[]`] ?? ''
+        const localized = (isKorean && KOREAN.meanings[text]) || text
+        return localized.charAt(0).toUpperCase() + localized.slice(1)
       },
     }
   }, [language])

@@ -1,7 +1,7 @@
 // Manifests as plain data, spelled as users write them. Pure.
 
 // biome-ignore lint/suspicious/noExplicitAny: what a field holds is known to the schema alone
-export type Data = any
+export type FieldData = any
 
 export interface Manifest {
   readonly apiVersion: string
@@ -11,50 +11,55 @@ export interface Manifest {
     readonly group?: string
     readonly labels?: Readonly<Record<string, string>>
   }
-  readonly spec: Readonly<Record<string, Data>>
+  readonly spec: Readonly<Record<string, FieldData>>
 }
 
-export function manifest(kind: string, name: string, spec: Record<string, Data>, group?: string): Manifest {
+export function createManifest(
+  kind: string,
+  name: string,
+  spec: Record<string, FieldData>,
+  group?: string,
+): Manifest {
   return { apiVersion: 'hasys/v1', kind, metadata: group ? { name, group } : { name }, spec }
 }
 
-export const keyOf = ({ kind, metadata }: Manifest) => `${kind}/${metadata.name}`
+export const getManifestKey = ({ kind, metadata }: Manifest) => `${kind}/${metadata.name}`
 
 /** The word, or the word with the first number that makes it new. */
-export function freeName(word: string, items: readonly Manifest[]): string {
-  const taken = new Set(items.map((one) => one.metadata.name))
+export function findUnusedName(base: string, items: readonly Manifest[]): string {
+  const taken = new Set(items.map((item) => item.metadata.name))
   for (let number = 1; ; number++) {
-    const name = number === 1 ? word : `${word}-${number}`
+    const name = number === 1 ? base : `${base}-${number}`
     if (!taken.has(name)) return name
   }
 }
 
 /** `spec.nodes[1].name` -> spec, nodes, 1, name. */
-function parts(path: string): (string | number)[] {
+function parsePath(path: string): (string | number)[] {
   return [...path.matchAll(/\[(\d+)\]|[^.[\]]+/g)].map(([part, index]) => (index ? Number(index) : part))
 }
 
-export function valueAt(data: Data, path: string): Data {
-  return parts(path).reduce((found, part) => found?.[part], data)
+export function getValueAt(data: FieldData, path: string): FieldData {
+  return parsePath(path).reduce((current, part) => current?.[part], data)
 }
 
 /** A copy with another value there; `undefined` takes the field out. */
-export function withValue<T>(data: T, path: string, value: Data): T {
-  const change = (at: Data, [first, ...rest]: (string | number)[]): Data => {
+export function withValue<T>(data: T, path: string, value: FieldData): T {
+  const update = (current: FieldData, [first, ...rest]: (string | number)[]): FieldData => {
     if (first === undefined) return value
-    const inner = change(at?.[first], rest)
+    const inner = update(current?.[first], rest)
     if (typeof first === 'number') {
-      const list = [...(at ?? [])]
+      const list = [...(current ?? [])]
       if (inner === undefined) list.splice(first, 1)
       else list[first] = inner
       return list
     }
-    const made = { ...at }
-    if (inner === undefined) delete made[first]
-    else made[first] = inner
-    return made
+    const copy = { ...current }
+    if (inner === undefined) delete copy[first]
+    else copy[first] = inner
+    return copy
   }
-  return change(data, parts(path))
+  return update(data, parsePath(path))
 }
 
 export interface Difference {
@@ -64,27 +69,27 @@ export interface Difference {
 }
 
 /** Each value that differs, by its path. */
-export function differences(before: Data, after: Data, path = ''): Difference[] {
-  if (isHolder(before) || isHolder(after)) {
+export function diffValues(before: FieldData, after: FieldData, path = ''): Difference[] {
+  if (isContainer(before) || isContainer(after)) {
     const names = new Set([...Object.keys(before ?? {}), ...Object.keys(after ?? {})])
     return [...names].flatMap((name) => {
-      const here = Array.isArray(before ?? after) ? `${path}[${name}]` : path ? `${path}.${name}` : name
-      return differences(before?.[name], after?.[name], here)
+      const childPath = Array.isArray(before ?? after) ? `${path}[${name}]` : path ? `${path}.${name}` : name
+      return diffValues(before?.[name], after?.[name], childPath)
     })
   }
-  const [old, fresh] = [written(before), written(after)]
-  return old === fresh ? [] : [{ path, before: old, after: fresh }]
+  const [oldText, newText] = [formatValue(before), formatValue(after)]
+  return oldText === newText ? [] : [{ path, before: oldText, after: newText }]
 }
 
 /** Lists of plain values are compared as a whole: a command is read as one line. */
-function isHolder(data: Data): boolean {
-  if (Array.isArray(data)) return data.some((one) => typeof one === 'object')
+function isContainer(data: FieldData): boolean {
+  if (Array.isArray(data)) return data.some((item) => typeof item === 'object')
   return typeof data === 'object' && data !== null
 }
 
-function written(data: Data): string | undefined {
+function formatValue(data: FieldData): string | undefined {
   if (data === undefined) return undefined
-  return Array.isArray(data) ? joinWords(data.map(String)) : String(data)
+  return Array.isArray(data) ? joinCommand(data.map(String)) : String(data)
 }
 
 export interface Change {
@@ -93,40 +98,40 @@ export interface Change {
 }
 
 /** Which objects differ: new ones, gone ones, and others. */
-export function changesOf(before: readonly Manifest[], after: readonly Manifest[]): Change[] {
-  const old = new Map(before.map((one) => [keyOf(one), one]))
-  const made: Change[] = []
-  for (const one of after) {
-    const known = old.get(keyOf(one))
-    old.delete(keyOf(one))
-    if (!known || differences(known, one).length) made.push({ before: known, after: one })
+export function diffManifests(before: readonly Manifest[], after: readonly Manifest[]): Change[] {
+  const remaining = new Map(before.map((item) => [getManifestKey(item), item]))
+  const changes: Change[] = []
+  for (const item of after) {
+    const existing = remaining.get(getManifestKey(item))
+    remaining.delete(getManifestKey(item))
+    if (!existing || diffValues(existing, item).length) changes.push({ before: existing, after: item })
   }
-  return [...made, ...[...old.values()].map((one) => ({ before: one }))]
+  return [...changes, ...[...remaining.values()].map((item) => ({ before: item }))]
 }
 
 /** As a shell splits it, without variables and the like: quotes and backslashes keep words together. */
-export function splitWords(text: string): string[] {
+export function splitCommand(text: string): string[] {
   const words: string[] = []
   let word: string | undefined
   let quote = ''
-  for (let at = 0; at < text.length; at++) {
-    const letter = text[at] as string
-    if (letter === '\\' && quote !== "'" && at + 1 < text.length) word = (word ?? '') + text[++at]
+  for (let index = 0; index < text.length; index++) {
+    const char = text[index] as string
+    if (char === '\\' && quote !== "'" && index + 1 < text.length) word = (word ?? '') + text[++index]
     else if (quote) {
-      if (letter === quote) quote = ''
-      else word += letter
-    } else if (letter === '"' || letter === "'") {
-      quote = letter
+      if (char === quote) quote = ''
+      else word += char
+    } else if (char === '"' || char === "'") {
+      quote = char
       word ??= ''
-    } else if (/\s/.test(letter)) {
+    } else if (/\s/.test(char)) {
       if (word !== undefined) words.push(word)
       word = undefined
-    } else word = (word ?? '') + letter
+    } else word = (word ?? '') + char
   }
   return word === undefined ? words : [...words, word]
 }
 
-export function joinWords(words: readonly string[]): string {
+export function joinCommand(words: readonly string[]): string {
   return words
     .map((word) => (word && !/[\s'"\\]/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`))
     .join(' ')

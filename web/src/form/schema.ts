@@ -2,15 +2,15 @@
 import { type DescField, type DescMessage, getOption, ScalarType } from '@bufbuild/protobuf'
 import { ObjectSchema } from '../generated/hasys/v1/objects_pb'
 import { type Rule, rule, shorthand, union } from '../generated/hasys/v1/rules_pb'
-import { kindOf } from '../state/objects'
+import { toKindName } from '../state/objects'
 
-export type Value = 'text' | 'number' | 'truth' | 'choice' | 'duration' | 'message'
+export type ValueType = 'text' | 'number' | 'truth' | 'choice' | 'duration' | 'message'
 
 export interface Field {
   /** As manifests spell it. */
   readonly name: string
-  readonly value: Value
-  readonly many: 'one' | 'list' | 'map'
+  readonly valueType: ValueType
+  readonly cardinality: 'one' | 'list' | 'map'
   readonly choices: readonly string[]
   readonly message?: DescMessage
   readonly rule: Rule
@@ -22,40 +22,46 @@ export interface Union {
   readonly required: boolean
 }
 
-const known = new Map<DescMessage, readonly Field[]>()
+const fieldCache = new Map<DescMessage, readonly Field[]>()
 
-export function fieldsOf(message: DescMessage): readonly Field[] {
-  let found = known.get(message)
-  if (!found) {
-    found = message.fields.map(described)
-    known.set(message, found)
+export function getFields(message: DescMessage): readonly Field[] {
+  let fields = fieldCache.get(message)
+  if (!fields) {
+    fields = message.fields.map(describeField)
+    fieldCache.set(message, fields)
   }
-  return found
+  return fields
 }
 
-function described(field: DescField): Field {
-  const many = field.fieldKind === 'list' ? 'list' : field.fieldKind === 'map' ? 'map' : 'one'
-  const duration = field.message?.typeName === 'google.protobuf.Duration'
+function describeField(field: DescField): Field {
+  const cardinality = field.fieldKind === 'list' ? 'list' : field.fieldKind === 'map' ? 'map' : 'one'
+  const isDuration = field.message?.typeName === 'google.protobuf.Duration'
   return {
     name: field.jsonName,
-    value: duration ? 'duration' : field.message ? 'message' : field.enum ? 'choice' : plain(field.scalar),
-    many,
-    choices: (field.enum?.values ?? []).map((one) => one.name),
-    message: duration ? undefined : field.message,
+    valueType: isDuration
+      ? 'duration'
+      : field.message
+        ? 'message'
+        : field.enum
+          ? 'choice'
+          : getScalarType(field.scalar),
+    cardinality,
+    choices: (field.enum?.values ?? []).map((value) => value.name),
+    message: isDuration ? undefined : field.message,
     rule: getOption(field, rule),
   }
 }
 
-function plain(scalar: ScalarType | undefined): Value {
+function getScalarType(scalar: ScalarType | undefined): ValueType {
   if (scalar === ScalarType.STRING) return 'text'
   return scalar === ScalarType.BOOL ? 'truth' : 'number'
 }
 
-export function unionsOf(message: DescMessage): readonly Union[] {
+export function getUnions(message: DescMessage): readonly Union[] {
   const names = new Map(message.fields.map((field) => [field.name, field.jsonName]))
-  return getOption(message, union).map((one) => ({
-    names: one.fields.map((name) => names.get(name) ?? name),
-    required: one.required,
+  return getOption(message, union).map((option) => ({
+    names: option.fields.map((name) => names.get(name) ?? name),
+    required: option.required,
   }))
 }
 
@@ -67,13 +73,13 @@ export function isPerNode(message: DescMessage): boolean {
 /** The spec of each kind. */
 export const SPECS: ReadonlyMap<string, DescMessage> = new Map(
   ObjectSchema.fields.flatMap((field): [string, DescMessage][] => {
-    const spec = field.message?.fields.find((one) => one.name === 'spec')?.message
-    return spec ? [[kindOf(field.localName), spec]] : []
+    const spec = field.message?.fields.find((candidate) => candidate.name === 'spec')?.message
+    return spec ? [[toKindName(field.localName), spec]] : []
   }),
 )
 
 /** What a group runs, in the order in which people look for it. */
-export const STEPS = [
+export const STEP_KINDS = [
   'VirtualIP',
   'SharedDisk',
   'ReplicatedVolume',

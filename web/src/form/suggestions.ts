@@ -1,14 +1,14 @@
 // What the nodes of a group really have, offered where a field asks for it.
 import { useQueries } from '@tanstack/react-query'
 import { useMemo } from 'react'
-import { ask } from '../api/client'
+import { rpc } from '../api/client'
 import { type InventoryResponse, Nodes } from '../generated/hasys/v1/api_pb'
-import { general } from './context'
+import { stripIndexes } from './context'
 import type { Manifest } from './manifests'
 
-const KEPT = 60_000
+const INVENTORY_STALE_MS = 60_000
 /** Of Debian's fence-agents: those that most people need. */
-const AGENTS = [
+const FENCE_AGENTS = [
   'fence_ipmilan',
   'fence_redfish',
   'fence_idrac',
@@ -23,95 +23,101 @@ export function useInventories(cluster: string, nodes: readonly string[]): reado
   return useQueries({
     queries: nodes.map((node) => ({
       queryKey: ['inventory', cluster, node],
-      queryFn: () => ask(Nodes.method.inventory, { node }, cluster),
-      staleTime: KEPT,
+      queryFn: () => rpc(Nodes.method.inventory, { node }, cluster),
+      staleTime: INVENTORY_STALE_MS,
       retry: false,
     })),
-    combine: combined,
+    combine: combineInventories,
   })
 }
 
-const combined = (answers: { data?: InventoryResponse }[]) =>
-  answers.flatMap(({ data }) => (data ? [data] : []))
+const combineInventories = (results: { data?: InventoryResponse }[]) =>
+  results.flatMap(({ data }) => (data ? [data] : []))
 
-type Offers = (path: string) => readonly string[]
+type SuggestionSource = (path: string) => readonly string[]
 
 /** `own`: the object whose fields they are. */
-export function useOffers(
-  own: Manifest | undefined,
+export function useSuggestions(
+  edited: Manifest | undefined,
   items: readonly Manifest[],
   members: readonly string[],
   inventories: readonly InventoryResponse[],
-): Offers {
+): SuggestionSource {
   return useMemo(() => {
-    const made = offersOf(own, items, members, inventories)
-    return (path) => [...new Set(made(general(path)))].filter(Boolean).sort()
-  }, [own, items, members, inventories])
+    const suggest = createSuggestionSource(edited, items, members, inventories)
+    return (path) => [...new Set(suggest(stripIndexes(path)))].filter(Boolean).sort()
+  }, [edited, items, members, inventories])
 }
 
-function offersOf(
-  own: Manifest | undefined,
+function createSuggestionSource(
+  edited: Manifest | undefined,
   items: readonly Manifest[],
   members: readonly string[],
   inventories: readonly InventoryResponse[],
-): Offers {
-  const named = (fits: (one: Manifest) => boolean) => items.filter(fits).map((one) => one.metadata.name)
-  const said = (field: string) => items.flatMap((one) => one.spec[field] ?? [])
-  const step = (one: Manifest) => one.kind !== 'Group' && one.kind !== 'Monitor'
-  const there = (pick: (one: InventoryResponse) => readonly string[]) => inventories.flatMap(pick)
+): SuggestionSource {
+  const getNames = (predicate: (item: Manifest) => boolean) =>
+    items.filter(predicate).map((item) => item.metadata.name)
+  const getFieldValues = (field: string) => items.flatMap((item) => item.spec[field] ?? [])
+  const isStep = (item: Manifest) => item.kind !== 'Group' && item.kind !== 'Monitor'
+  const collect = (pick: (inventory: InventoryResponse) => readonly string[]) => inventories.flatMap(pick)
   return (path) => {
     if (path === 'spec.after[]' || path === 'spec.after')
-      return named((one) => step(one) && one.metadata.name !== own?.metadata.name)
+      return getNames((item) => isStep(item) && item.metadata.name !== edited?.metadata.name)
     if (path === 'spec.nodes[].name') return members
-    if (own?.kind === 'Fencing' && path === 'spec.nodes')
-      return members.filter((name) => name !== own.metadata.name)
-    if (path === 'spec.agent') return AGENTS
+    if (edited?.kind === 'Fencing' && path === 'spec.nodes')
+      return members.filter((name) => name !== edited.metadata.name)
+    if (path === 'spec.agent') return FENCE_AGENTS
     if (path === 'spec.profile') return ['default', 'fast', 'wan']
-    if (path === 'spec.failover.gates') return named((one) => one.kind === 'Monitor')
-    if (path === 'spec.restart.resource') return named(step)
-    if (path === 'spec.virtualIP.resources') return named((one) => one.kind === 'VirtualIP')
-    if (path === 'spec.replication.volume') return named((one) => one.kind === 'ReplicatedVolume')
-    if (path === 'spec.device' && own?.kind === 'SharedDisk')
-      return there((one) =>
-        one.disks.filter((disk) => !disk.mounted && disk.kind !== 'rom').map((disk) => disk.stable),
+    if (path === 'spec.failover.gates') return getNames((item) => item.kind === 'Monitor')
+    if (path === 'spec.restart.resource') return getNames(isStep)
+    if (path === 'spec.virtualIP.resources') return getNames((item) => item.kind === 'VirtualIP')
+    if (path === 'spec.replication.volume') return getNames((item) => item.kind === 'ReplicatedVolume')
+    if (path === 'spec.device' && edited?.kind === 'SharedDisk')
+      return collect((inventory) =>
+        inventory.disks.filter((disk) => !disk.mounted && disk.kind !== 'rom').map((disk) => disk.stable),
       )
-    const things = thingsAt(own?.kind ?? '', path)
-    if (things) return [...there(things), ...(path === 'spec.service.unit' ? said('unit') : [])]
+    const selector = getInventorySelector(edited?.kind ?? '', path)
+    if (selector)
+      return [...collect(selector), ...(path === 'spec.service.unit' ? getFieldValues('unit') : [])]
     if (path === 'spec.mount.paths' || path === 'spec.volume.path')
-      return [...there((one) => one.fileSystems.map(({ point }) => point)), ...said('mountPoint')]
+      return [
+        ...collect((inventory) => inventory.fileSystems.map(({ point }) => point)),
+        ...getFieldValues('mountPoint'),
+      ]
     return []
   }
 }
 
-type Things = (one: InventoryResponse) => readonly string[]
+type InventorySelector = (inventory: InventoryResponse) => readonly string[]
 
 /** What a machine must have for this field; undefined: the field names nothing of a machine. */
-function thingsAt(kind: string, path: string): Things | undefined {
+function getInventorySelector(kind: string, path: string): InventorySelector | undefined {
   if (/^spec\.(interface|traffic\.interface|network\.interfaces)/.test(path))
-    return (one) => one.interfaces.map(({ name }) => name).filter((name) => name !== 'lo')
+    return (inventory) => inventory.interfaces.map(({ name }) => name).filter((name) => name !== 'lo')
   if (path === 'spec.device' && kind === 'SharedDisk')
-    return (one) => one.disks.flatMap((disk) => [disk.path, disk.stable])
-  if (path === 'spec.drbdResource') return (one) => one.drbd
-  if (path === 'spec.unit' || path === 'spec.service.unit') return (one) => one.units.map(({ name }) => name)
-  if (/\.user$/.test(path)) return (one) => one.users
+    return (inventory) => inventory.disks.flatMap((disk) => [disk.path, disk.stable])
+  if (path === 'spec.drbdResource') return (inventory) => inventory.drbd
+  if (path === 'spec.unit' || path === 'spec.service.unit')
+    return (inventory) => inventory.units.map(({ name }) => name)
+  if (/\.user$/.test(path)) return (inventory) => inventory.users
   return undefined
 }
 
 /** Nodes that may run the group and lack what the field names. */
-export function lacking(
+export function findNodesMissing(
   kind: string,
   path: string,
   value: string,
   nodes: readonly string[],
   inventories: readonly InventoryResponse[],
 ): string[] {
-  const things = thingsAt(kind, general(path))
-  if (!things || !value || /^\d+$/.test(value)) return []
+  const selector = getInventorySelector(kind, stripIndexes(path))
+  if (!selector || !value || /^\d+$/.test(value)) return []
   const template = value.replace(/@.*(?=\.\w+$)/, '@') // postgresql@15-main.service is made from postgresql@.service
   return inventories
     .filter(({ node }) => nodes.includes(node))
-    .filter((one) => one.users.length > 0 || things(one).length > 0) // else it does not tell this person
-    .filter((one) => !things(one).some((name) => name === value || name === template))
+    .filter((inventory) => inventory.users.length > 0 || selector(inventory).length > 0) // else it does not tell this person
+    .filter((inventory) => !selector(inventory).some((name) => name === value || name === template))
     .map(({ node }) => node)
     .sort()
 }

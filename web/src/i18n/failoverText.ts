@@ -1,30 +1,30 @@
 // Sentences about a group that several pages say.
 import { useMemo } from 'react'
 import type { GroupView } from '../generated/hasys/v1/api_pb'
-import { useWords } from './format'
+import { useI18n } from './format'
 
-export function useReasons() {
-  const words = useWords()
+export function useFailoverText() {
+  const i18n = useI18n()
   return useMemo(() => {
-    const { t, said, duration } = words
+    const { t, localize, duration } = i18n
     return {
       /** Why the loss of its node would not be survived. */
-      why(view: GroupView): string {
+      describeRisk(view: GroupView): string {
         if (view.heldBy) return t('reason.noMajority')
-        if (view.stopped) return said(view.reason) || t('reason.stopped')
+        if (view.stopped) return localize(view.reason) || t('reason.stopped')
         if (view.paused) return t('reason.paused')
         if (view.failoverMode === 'Manual') return t('reason.manual')
-        return said(view.alone || view.reason) || t('reason.alone')
+        return localize(view.alone || view.reason) || t('reason.alone')
       },
       /** Who would take over, and within what time. */
-      survived(view: GroupView): string {
-        const others = Object.entries(view.nodes)
+      describeFailover(view: GroupView): string {
+        const standbys = Object.entries(view.nodes)
           .filter(([node, role]) => role === 'Standby' && node !== view.active)
           .map(([node]) => node)
           .sort()
         const time = view.failoverBound ? duration(view.failoverBound) : ''
-        return t(time ? 'reason.takesWithin' : 'reason.takes', { node: others.join(', '), time })
+        return t(time ? 'reason.takesWithin' : 'reason.takes', { node: standbys.join(', '), time })
       },
     }
-  }, [words])
+  }, [i18n])
 }

@@ -1,43 +1,43 @@
 // The words of the page. One file per page and language: texts/en/overview.json is "overview.…".
 import i18next from 'i18next'
 import { initReactI18next } from 'react-i18next'
-import { learnKorean } from './serverMessages'
+import { loadKoreanCatalog } from './serverMessages'
 
 export const LANGUAGES = ['ko', 'en'] as const
 export type Language = (typeof LANGUAGES)[number]
-const KEPT = 'hasys-language'
+const LANGUAGE_STORAGE_KEY = 'hasys-language'
 
-const files = { en: () => import('./en'), ko: () => import('./ko') }
+const loaders = { en: () => import('./en'), ko: () => import('./ko') }
 
-async function load(language: Language): Promise<void> {
+async function loadLanguage(language: Language): Promise<void> {
   if (i18next.hasResourceBundle(language, 'translation')) return
-  const [own, korean] = await Promise.all([
-    files[language](),
+  const [uiTexts, korean] = await Promise.all([
+    loaders[language](),
     language === 'ko' ? import('virtual:korean') : undefined,
   ])
-  const parts = Object.entries(own.default).map(([path, texts]) => [path.slice(5, -5), texts])
-  i18next.addResourceBundle(language, 'translation', Object.fromEntries(parts))
-  if (korean) learnKorean(korean.default)
+  const namespaces = Object.entries(uiTexts.default).map(([path, texts]) => [path.slice(5, -5), texts])
+  i18next.addResourceBundle(language, 'translation', Object.fromEntries(namespaces))
+  if (korean) loadKoreanCatalog(korean.default)
 }
 
 /** The language that was chosen in this browser, or that it speaks: public/first.js has found out. */
-export function preferred(): Language {
+export function getPreferredLanguage(): Language {
   return document.documentElement.lang === 'ko' ? 'ko' : 'en'
 }
 
-export async function speak(language: Language): Promise<void> {
-  await load(language)
-  localStorage.setItem(KEPT, language)
+export async function setLanguage(language: Language): Promise<void> {
+  await loadLanguage(language)
+  localStorage.setItem(LANGUAGE_STORAGE_KEY, language)
   document.documentElement.lang = language
   await i18next.changeLanguage(language)
 }
 
-export async function begin(): Promise<void> {
+export async function initI18n(): Promise<void> {
   await i18next.use(initReactI18next).init({
     resources: {},
     fallbackLng: false,
     interpolation: { escapeValue: false }, // React does it
     returnNull: false,
   })
-  await speak(preferred())
+  await setLanguage(getPreferredLanguage())
 }

@@ -1,39 +1,39 @@
 import { ActionIcon, AppShell, Burger, Center, Loader, Menu } from '@mantine/core'
 import { useDisclosure } from '@mantine/hooks'
-import Logout from '@tabler/icons-react/icons/IconLogout'
-import Gear from '@tabler/icons-react/icons/IconSettings'
-import Person from '@tabler/icons-react/icons/IconUserCircle'
+import IconLogout from '@tabler/icons-react/icons/IconLogout'
+import IconSettings from '@tabler/icons-react/icons/IconSettings'
+import IconUserCircle from '@tabler/icons-react/icons/IconUserCircle'
 import { lazy, Suspense, useEffect } from 'react'
 import { Link, Route, Switch, useLocation } from 'wouter'
-import { ask } from '../api/client'
-import { Later, whenIdle } from '../components/Deferred'
-import { Mark } from '../components/Logo'
-import { Missing } from '../components/NotFound'
+import { rpc } from '../api/client'
+import { Deferred, runWhenIdle } from '../components/Deferred'
+import { Logo } from '../components/Logo'
+import { NotFound } from '../components/NotFound'
 import { Door } from '../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import { PAGES } from '../pages'
-import { loadSoon } from '../pages/lazyPage'
-import { useStale } from '../state/liveStore'
-import { useAddress } from '../state/url'
-import { useBecome, useVisitor } from '../state/visitor'
+import { prefetchPages } from '../pages/lazyPage'
+import { useIsStale } from '../state/liveStore'
+import { useUrlParam } from '../state/url'
+import { useUpdateVisitor, useVisitor } from '../state/visitor'
 import classes from './AppLayout.module.css'
-import { Banners, Freshness } from './Banners'
-import { Stage } from './DemoControls'
-import { Guard } from './ErrorBoundary'
-import { Language, Theme } from './Preferences'
+import { Banners, LiveIndicator } from './Banners'
+import { DemoControls } from './DemoControls'
+import { ErrorBoundary } from './ErrorBoundary'
+import { LanguageToggle, ThemeToggle } from './Preferences'
 import { SearchButton } from './SearchButton'
 import { Sidebar } from './Sidebar'
 
 const Search = lazy(() => import('./Search'))
 
 /** What surrounds every page. `newer`: the manager is another one than this page was made for. */
-export function Frame({ newer }: { newer: boolean }) {
-  const { t } = useWords()
+export function AppLayout({ managerUpgraded }: { managerUpgraded: boolean }) {
+  const { t } = useI18n()
   const [open, { toggle, close }] = useDisclosure()
   const [path] = useLocation()
-  const stale = useStale()
-  const [wall] = useAddress('wall') // a screen that nobody sits at
-  useEffect(() => whenIdle(loadSoon), [])
+  const stale = useIsStale()
+  const [wall] = useUrlParam('wall') // a screen that nobody sits at
+  useEffect(() => runWhenIdle(prefetchPages), [])
   // biome-ignore lint/correctness/useExhaustiveDependencies: whoever has chosen wants to see the page
   useEffect(() => {
     close()
@@ -42,12 +42,12 @@ export function Frame({ newer }: { newer: boolean }) {
   if (wall)
     return (
       <main id="content" className={stale ? 'stale' : undefined}>
-        <Banners newer={newer} />
-        <Guard path={path}>
-          <Suspense fallback={<Waiting />}>
-            <Pages />
+        <Banners managerUpgraded={managerUpgraded} />
+        <ErrorBoundary path={path}>
+          <Suspense fallback={<PageLoader />}>
+            <PageRoutes />
           </Suspense>
-        </Guard>
+        </ErrorBoundary>
       </main>
     )
   return (
@@ -60,61 +60,61 @@ export function Frame({ newer }: { newer: boolean }) {
       <a href="#content" className={classes.skip}>
         {t('frame.skip')}
       </a>
-      <Later>
+      <Deferred>
         <Search />
-      </Later>
+      </Deferred>
       <AppShell.Header className={classes.header}>
         <Burger opened={open} onClick={toggle} hiddenFrom="sm" size="sm" aria-label={t('frame.menu')} />
         <Link href="/" className={classes.brand}>
-          <Mark size={26} />
+          <Logo size={26} />
           <span>hasys</span>
         </Link>
         <SearchButton />
         <div className={classes.right}>
-          <Freshness />
-          <Language />
-          <Theme />
-          <User />
+          <LiveIndicator />
+          <LanguageToggle />
+          <ThemeToggle />
+          <UserMenu />
         </div>
       </AppShell.Header>
       <AppShell.Navbar className={classes.navbar} aria-label={t('frame.menu')}>
         <Sidebar />
       </AppShell.Navbar>
       <AppShell.Main id="content" className={classes.main}>
-        <Stage />
-        <Banners newer={newer} />
+        <DemoControls />
+        <Banners managerUpgraded={managerUpgraded} />
         <div className={stale ? 'stale' : undefined}>
-          <Guard path={path}>
-            <Suspense fallback={<Waiting />}>
-              <Pages />
+          <ErrorBoundary path={path}>
+            <Suspense fallback={<PageLoader />}>
+              <PageRoutes />
             </Suspense>
-          </Guard>
+          </ErrorBoundary>
         </div>
       </AppShell.Main>
     </AppShell>
   )
 }
 
-function Pages() {
+function PageRoutes() {
   const { administrator } = useVisitor()
   return (
     <Switch>
-      {PAGES.filter((one) => administrator || !one.administrator).map(({ path, page: Page }) => (
+      {PAGES.filter((route) => administrator || !route.adminOnly).map(({ path, page: Page }) => (
         <Route key={path} path={path}>
-          {(parts) => (
-            <Page {...Object.fromEntries(Object.entries(parts).filter(([key]) => !/^\d/.test(key)))} />
+          {(params) => (
+            <Page {...Object.fromEntries(Object.entries(params).filter(([key]) => !/^\d/.test(key)))} />
           )}
         </Route>
       ))}
       <Route>
-        <Missing />
+        <NotFound />
       </Route>
     </Switch>
   )
 }
 
-function Waiting() {
-  const { t } = useWords()
+function PageLoader() {
+  const { t } = useI18n()
   return (
     <Center h={200}>
       <Loader role="img" aria-label={t('frame.loading')} />
@@ -122,10 +122,10 @@ function Waiting() {
   )
 }
 
-function User() {
-  const { t } = useWords()
+function UserMenu() {
+  const { t } = useI18n()
   const visitor = useVisitor()
-  const become = useBecome()
+  const updateVisitor = useUpdateVisitor()
   return (
     <Menu position="bottom-end" width={220}>
       <Menu.Target>
@@ -135,17 +135,17 @@ function User() {
           size={34}
           aria-label={t('frame.user', { name: visitor.name })}
         >
-          <Person size={20} />
+          <IconUserCircle size={20} />
         </ActionIcon>
       </Menu.Target>
       <Menu.Dropdown>
         <Menu.Label>{visitor.name}</Menu.Label>
-        <Menu.Item component={Link} href="/account" leftSection={<Gear size={16} />}>
+        <Menu.Item component={Link} href="/account" leftSection={<IconSettings size={16} />}>
           {t('frame.account')}
         </Menu.Item>
         <Menu.Item
-          leftSection={<Logout size={16} />}
-          onClick={() => ask(Door.method.logout, {}).then(become, () => location.reload())}
+          leftSection={<IconLogout size={16} />}
+          onClick={() => rpc(Door.method.logout, {}).then(updateVisitor, () => location.reload())}
         >
           {t('frame.logout')}
         </Menu.Item>

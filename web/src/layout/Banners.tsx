@@ -1,27 +1,27 @@
 // What somebody must know before he believes the page.
 import { Alert, Button } from '@mantine/core'
-import Broken from '@tabler/icons-react/icons/IconPlugConnectedX'
+import IconPlugConnectedX from '@tabler/icons-react/icons/IconPlugConnectedX'
 import { Link, useLocation } from 'wouter'
-import { useWords } from '../i18n/format'
-import { useAge, usePicture, useStale } from '../state/liveStore'
-import { isSilent } from '../state/snapshot'
-import { toCluster } from '../state/url'
+import { useI18n } from '../i18n/format'
+import { useIsStale, useSnapshot, useSnapshotAge } from '../state/liveStore'
+import { isUnreachable } from '../state/snapshot'
+import { clusterPath } from '../state/url'
 import { useVisitor } from '../state/visitor'
 import classes from './Banners.module.css'
-import { Undelivered } from './DeliveryWarning'
+import { DeliveryWarning } from './DeliveryWarning'
 
-const NAMED = 3
+const MAX_NAMED_CLUSTERS = 3
 
 /** In the header: live, or how old the picture is. */
-export function Freshness() {
-  const { t } = useWords()
-  const age = useAge()
-  const begun = usePicture().time > 0
-  const text = age ? t('frame.old', { count: age }) : t(begun ? 'frame.live' : 'frame.connecting')
+export function LiveIndicator() {
+  const { t } = useI18n()
+  const age = useSnapshotAge()
+  const connected = useSnapshot().time > 0
+  const text = age ? t('frame.old', { count: age }) : t(connected ? 'frame.live' : 'frame.connecting')
   return (
     <span
       className={classes.freshness}
-      data-health={age ? 'alone' : begun ? 'well' : 'silent'}
+      data-health={age ? 'alone' : connected ? 'well' : 'silent'}
       title={t('frame.liveHelp')}
     >
       <span className={classes.dot} />
@@ -30,61 +30,65 @@ export function Freshness() {
   )
 }
 
-export function Banners({ newer }: { newer: boolean }) {
-  const { t, time, duration, said } = useWords()
-  const picture = usePicture()
-  const stale = useStale()
+export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
+  const { t, time, duration, localize } = useI18n()
+  const snapshot = useSnapshot()
+  const stale = useIsStale()
   const { administrator } = useVisitor()
   const [path] = useLocation()
   // A page about one cluster speaks of that one alone.
-  const about = /^\/clusters\/([^/]+)/.exec(path)?.[1]
-  const older = [...picture.clusters.values()].find(
-    (cluster) => cluster.older && !isSilent(cluster) && about === encodeURIComponent(cluster.id),
+  const pageClusterId = /^\/clusters\/([^/]+)/.exec(path)?.[1]
+  const outdated = [...snapshot.clusters.values()].find(
+    (cluster) =>
+      cluster.outdated && !isUnreachable(cluster) && pageClusterId === encodeURIComponent(cluster.id),
   )
-  const silent = [...picture.clusters.values()].filter(
-    (cluster) => isSilent(cluster) && (!about || about === encodeURIComponent(cluster.id)),
+  const unreachable = [...snapshot.clusters.values()].filter(
+    (cluster) =>
+      isUnreachable(cluster) && (!pageClusterId || pageClusterId === encodeURIComponent(cluster.id)),
   )
   return (
     <div className={classes.banners} aria-live="polite">
       {stale && (
-        <Alert color="red" icon={<Broken />} title={t('frame.lost')}>
-          {picture.time ? t('frame.lostSince', { time: time(picture.time) }) : t('frame.never')}
+        <Alert color="red" icon={<IconPlugConnectedX />} title={t('frame.lost')}>
+          {snapshot.time ? t('frame.lostSince', { time: time(snapshot.time) }) : t('frame.never')}
         </Alert>
       )}
-      {newer && (
+      {managerUpgraded && (
         <Alert color="sea" title={t('frame.newer')}>
           <Button size="compact-sm" onClick={() => location.reload()}>
             {t('frame.reload')}
           </Button>
         </Alert>
       )}
-      {picture.trouble && !stale && (
+      {snapshot.error && !stale && (
         <Alert color="orange" title={t('frame.noRoom')}>
-          {said(picture.trouble)}
+          {localize(snapshot.error)}
         </Alert>
       )}
-      {older && !stale && <Alert color="orange">{t('frame.older', { name: older.name })}</Alert>}
-      {administrator && path !== '/notifications' && <Undelivered />}
+      {outdated && !stale && <Alert color="orange">{t('frame.older', { name: outdated.name })}</Alert>}
+      {administrator && path !== '/notifications' && <DeliveryWarning />}
       {!stale &&
-        silent.slice(0, NAMED).map((cluster) => (
+        unreachable.slice(0, MAX_NAMED_CLUSTERS).map((cluster) => (
           <p key={cluster.id} className={classes.silent} data-health="alone">
-            <Broken size={18} aria-hidden />
+            <IconPlugConnectedX size={18} aria-hidden />
             <span>
-              <Link href={toCluster(cluster.id)} className={classes.name}>
+              <Link href={clusterPath(cluster.id)} className={classes.name}>
                 {cluster.name}
               </Link>{' '}
-              {cluster.heard
+              {cluster.lastSeen
                 ? t('frame.silentSince', {
-                    time: time(cluster.heard),
-                    for: duration(picture.time - cluster.heard),
+                    time: time(cluster.lastSeen),
+                    for: duration(snapshot.time - cluster.lastSeen),
                   })
                 : t('frame.silentEver')}{' '}
-              <span className="quiet">{said(cluster.trouble)}</span>
+              <span className="quiet">{localize(cluster.error)}</span>
             </span>
           </p>
         ))}
-      {!stale && silent.length > NAMED && (
-        <p className="quiet small">{t('frame.moreSilent', { count: silent.length - NAMED })}</p>
+      {!stale && unreachable.length > MAX_NAMED_CLUSTERS && (
+        <p className="quiet small">
+          {t('frame.moreSilent', { count: unreachable.length - MAX_NAMED_CLUSTERS })}
+        </p>
       )}
     </div>
   )

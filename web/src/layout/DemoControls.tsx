@@ -1,25 +1,25 @@
 // Of the demo: plugs to pull, and what a client of the service sees meanwhile.
 import { Button } from '@mantine/core'
-import Plug from '@tabler/icons-react/icons/IconPlug'
-import Unplugged from '@tabler/icons-react/icons/IconPlugX'
+import IconPlug from '@tabler/icons-react/icons/IconPlug'
+import IconPlugX from '@tabler/icons-react/icons/IconPlugX'
 import { useState } from 'react'
-import { ask, Refused } from '../api/client'
+import { ApiError, rpc } from '../api/client'
 import { Demo } from '../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../i18n/format'
-import { usePicture } from '../state/liveStore'
+import { useI18n } from '../i18n/format'
+import { useSnapshot } from '../state/liveStore'
 import classes from './DemoControls.module.css'
 
-export function Stage() {
-  const { t, duration, said } = useWords()
-  const { stage } = usePicture()
-  const [trouble, setTrouble] = useState('')
-  if (!stage) return null
-  const power = (machine: string, on: boolean) =>
-    ask(Demo.method.power, { machine, on }).then(
-      () => setTrouble(''),
-      (error: unknown) => setTrouble(error instanceof Refused ? error.message : String(error)),
+export function DemoControls() {
+  const { t, duration, localize } = useI18n()
+  const { demo } = useSnapshot()
+  const [errorMessage, setErrorMessage] = useState('')
+  if (!demo) return null
+  const setPower = (machine: string, on: boolean) =>
+    rpc(Demo.method.power, { machine, on }).then(
+      () => setErrorMessage(''),
+      (error: unknown) => setErrorMessage(error instanceof ApiError ? error.message : String(error)),
     )
-  const machines = Object.entries(stage.machines).sort()
+  const machines = Object.entries(demo.machines).sort()
   return (
     <section className={classes.stage} aria-label={t('stage.title')}>
       <div className={classes.machines}>
@@ -30,24 +30,24 @@ export function Stage() {
             size="compact-md"
             variant={on ? 'default' : 'filled'}
             color={on ? undefined : 'red'}
-            leftSection={on ? <Plug size={16} /> : <Unplugged size={16} />}
-            onClick={() => power(machine, !on)}
+            leftSection={on ? <IconPlug size={16} /> : <IconPlugX size={16} />}
+            onClick={() => setPower(machine, !on)}
           >
             {t(on ? 'stage.pull' : 'stage.plug', { machine })}
           </Button>
         ))}
       </div>
-      <p className={classes.client} data-health={stage.silent ? 'failed' : 'well'}>
+      <p className={classes.client} data-health={demo.silent ? 'failed' : 'well'}>
         <span className={classes.dot} />
         <span>
-          {t(stage.silent ? 'stage.silent' : 'stage.answers', {
-            service: stage.service,
-            for: duration(stage.silent),
+          {t(demo.silent ? 'stage.silent' : 'stage.answers', {
+            service: demo.service,
+            for: duration(demo.silent),
           })}
-          {stage.outage && !stage.silent && <b> {t('stage.outage', { for: duration(stage.outage) })}</b>}
+          {demo.outage && !demo.silent && <b> {t('stage.outage', { for: duration(demo.outage) })}</b>}
         </span>
       </p>
-      {trouble && <p role="alert">{said(trouble)}</p>}
+      {errorMessage && <p role="alert">{localize(errorMessage)}</p>}
     </section>
   )
 }

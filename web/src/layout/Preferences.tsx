@@ -1,52 +1,52 @@
 // Language and theme: kept in this browser, and for the person when there is one.
 import { ActionIcon, Button, useComputedColorScheme, useMantineColorScheme } from '@mantine/core'
-import Moon from '@tabler/icons-react/icons/IconMoon'
-import Sun from '@tabler/icons-react/icons/IconSun'
-import { ask } from '../api/client'
+import IconMoon from '@tabler/icons-react/icons/IconMoon'
+import IconSun from '@tabler/icons-react/icons/IconSun'
+import { rpc } from '../api/client'
 import { Own } from '../generated/hasys/manager/v1/manager_pb'
-import { speak } from '../i18n'
-import { useWords } from '../i18n/format'
-import { useBecome, useVisitor } from '../state/visitor'
+import { setLanguage } from '../i18n'
+import { useI18n } from '../i18n/format'
+import { useUpdateVisitor, useVisitor } from '../state/visitor'
 
 /** Keeps a wish with the account, if somebody is in. */
-function useWish() {
+function useSavePreferences() {
   const visitor = useVisitor()
-  const become = useBecome()
-  return (wish: { language?: string; theme?: string; timeZone?: string }) => {
+  const updateVisitor = useUpdateVisitor()
+  return (changes: { language?: string; theme?: string; timeZone?: string }) => {
     if (!visitor.name) return
-    const { language = '', theme = '', timeZone = '' } = { ...visitor.preferences, ...wish }
-    ask(Own.method.set, { language, theme, timeZone }).then(become, () => {})
+    const { language = '', theme = '', timeZone = '' } = { ...visitor.preferences, ...changes }
+    rpc(Own.method.set, { language, theme, timeZone }).then(updateVisitor, () => {})
   }
 }
 
-export function Language() {
-  const { language } = useWords()
-  const wish = useWish()
-  const other = language === 'ko' ? 'en' : 'ko'
-  const change = async () => {
-    await speak(other)
-    wish({ language: other })
+export function LanguageToggle() {
+  const { language } = useI18n()
+  const savePreferences = useSavePreferences()
+  const next = language === 'ko' ? 'en' : 'ko'
+  const toggle = async () => {
+    await setLanguage(next)
+    savePreferences({ language: next })
   }
   return (
-    <Button variant="subtle" color="gray" size="compact-sm" h={34} onClick={change} lang={other}>
-      {other === 'ko' ? '한국어' : 'English'}
+    <Button variant="subtle" color="gray" size="compact-sm" h={34} onClick={toggle} lang={next}>
+      {next === 'ko' ? '한국어' : 'English'}
     </Button>
   )
 }
 
-export function Theme() {
-  const { t } = useWords()
+export function ThemeToggle() {
+  const { t } = useI18n()
   const { setColorScheme } = useMantineColorScheme()
-  const now = useComputedColorScheme('light', { getInitialValueInEffect: false })
-  const wish = useWish()
-  const other = now === 'dark' ? 'light' : 'dark'
-  const change = () => {
-    setColorScheme(other)
-    wish({ theme: other })
+  const current = useComputedColorScheme('light', { getInitialValueInEffect: false })
+  const savePreferences = useSavePreferences()
+  const next = current === 'dark' ? 'light' : 'dark'
+  const toggle = () => {
+    setColorScheme(next)
+    savePreferences({ theme: next })
   }
   return (
-    <ActionIcon variant="subtle" color="gray" size={34} onClick={change} aria-label={t(`frame.${other}`)}>
-      {other === 'dark' ? <Moon size={18} /> : <Sun size={18} />}
+    <ActionIcon variant="subtle" color="gray" size={34} onClick={toggle} aria-label={t(`frame.${next}`)}>
+      {next === 'dark' ? <IconMoon size={18} /> : <IconSun size={18} />}
     </ActionIcon>
   )
 }

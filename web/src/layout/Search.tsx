@@ -1,23 +1,23 @@
 // Ctrl-K: every page, cluster, group, node and address by a few letters.
 import '@mantine/spotlight/styles.css'
 import { Spotlight, type SpotlightActionData, spotlight } from '@mantine/spotlight'
-import History from '@tabler/icons-react/icons/IconHistory'
-import Magnifier from '@tabler/icons-react/icons/IconSearch'
+import IconHistory from '@tabler/icons-react/icons/IconHistory'
+import IconSearch from '@tabler/icons-react/icons/IconSearch'
 import { useMemo, useState } from 'react'
 import { useLocation } from 'wouter'
-import { Dot } from '../components/Health'
-import { useWords } from '../i18n/format'
+import { HealthDot } from '../components/Health'
+import { useI18n } from '../i18n/format'
 import { PAGES } from '../pages'
-import { clusterCondition, groupRows, nodeCondition } from '../state/health'
-import { usePicture } from '../state/liveStore'
-import { isSilent } from '../state/snapshot'
-import { toCluster, toGroup, toNode } from '../state/url'
+import { getClusterCondition, getGroupRows, getNodeCondition } from '../state/health'
+import { useSnapshot } from '../state/liveStore'
+import { isUnreachable } from '../state/snapshot'
+import { clusterPath, groupPath, nodePath } from '../state/url'
 import { useVisitor } from '../state/visitor'
 
 export const open = spotlight.open
 
 export default function Search() {
-  const { t } = useWords()
+  const { t } = useI18n()
   const [open, setOpen] = useState(false)
   return (
     <Spotlight.Root
@@ -28,34 +28,34 @@ export default function Search() {
       onSpotlightOpen={() => setOpen(true)}
       onSpotlightClose={() => setOpen(false)}
     >
-      {open && <Found label={t('frame.search')} />}
+      {open && <SearchResults label={t('frame.search')} />}
     </Spotlight.Root>
   )
 }
 
-const MOST = 30
+const MAX_RESULTS = 30
 
-function Found({ label }: { label: string }) {
-  const { t } = useWords()
-  const [words, setWords] = useState('')
-  const [, go] = useLocation()
-  const places = usePlaces()
-  const wanted = words.toLowerCase().split(/\s+/).filter(Boolean)
-  const found = places.filter(({ keywords = '', label: name = '' }) => {
-    const line = `${name} ${keywords}`.toLowerCase()
-    return wanted.every((word) => line.includes(word))
+function SearchResults({ label }: { label: string }) {
+  const { t } = useI18n()
+  const [query, setQuery] = useState('')
+  const [, navigate] = useLocation()
+  const targets = useSearchTargets()
+  const terms = query.toLowerCase().split(/\s+/).filter(Boolean)
+  const matches = targets.filter(({ keywords = '', label: name = '' }) => {
+    const text = `${name} ${keywords}`.toLowerCase()
+    return terms.every((term) => text.includes(term))
   })
   return (
     <>
       <Spotlight.Search
-        value={words}
-        onChange={(event) => setWords(event.currentTarget.value)}
+        value={query}
+        onChange={(event) => setQuery(event.currentTarget.value)}
         placeholder={t('frame.searchHint')}
         aria-label={label}
-        leftSection={<Magnifier size={18} />}
+        leftSection={<IconSearch size={18} />}
       />
       <Spotlight.ActionsList>
-        {found.slice(0, MOST).map((action) => (
+        {matches.slice(0, MAX_RESULTS).map((action) => (
           <Spotlight.Action
             key={action.id}
             {...action}
@@ -63,11 +63,11 @@ function Found({ label }: { label: string }) {
             styles={{ actionDescription: { color: 'inherit', opacity: 1 } }}
           />
         ))}
-        {wanted.length > 0 && (
+        {terms.length > 0 && (
           <Spotlight.Action
-            label={t('past.searchFor', { words })}
-            leftSection={<History size={18} />}
-            onClick={() => go(`/events?find=${encodeURIComponent(words)}`)}
+            label={t('past.searchFor', { words: query })}
+            leftSection={<IconHistory size={18} />}
+            onClick={() => navigate(`/events?find=${encodeURIComponent(query)}`)}
           />
         )}
       </Spotlight.ActionsList>
@@ -75,45 +75,51 @@ function Found({ label }: { label: string }) {
   )
 }
 
-function usePlaces(): (SpotlightActionData & { keywords?: string })[] {
-  const { t } = useWords()
-  const [, go] = useLocation()
+function useSearchTargets(): (SpotlightActionData & { keywords?: string })[] {
+  const { t } = useI18n()
+  const [, navigate] = useLocation()
   const { administrator } = useVisitor()
-  const picture = usePicture()
+  const snapshot = useSnapshot()
   return useMemo(() => {
-    const pages = PAGES.filter((one) => one.menu && (administrator || !one.administrator)).map((one) => ({
-      id: one.path,
-      label: t(`menu.${one.menu}`),
-      leftSection: one.icon && <one.icon size={18} />,
-      onClick: () => go(one.path),
+    const pages = PAGES.filter((route) => route.menu && (administrator || !route.adminOnly)).map((route) => ({
+      id: route.path,
+      label: t(`menu.${route.menu}`),
+      leftSection: route.icon && <route.icon size={18} />,
+      onClick: () => navigate(route.path),
     }))
-    const groups = groupRows(picture).map((row) => ({
+    const groups = getGroupRows(snapshot).map((row) => ({
       id: `group ${row.key}`,
       label: row.name,
-      description: [t('word.group'), row.cluster.name, row.business, row.view.active, ...row.news.addresses]
+      description: [
+        t('word.group'),
+        row.cluster.name,
+        row.businessGroup,
+        row.view.active,
+        ...row.details.addresses,
+      ]
         .filter(Boolean)
         .join(' · '),
-      keywords: [row.cluster.name, row.business, row.view.active, ...row.news.addresses].join(' '),
-      leftSection: <Dot condition={row.condition} />,
-      onClick: () => go(toGroup(row.cluster.id, row.name)),
+      keywords: [row.cluster.name, row.businessGroup, row.view.active, ...row.details.addresses].join(' '),
+      leftSection: <HealthDot condition={row.condition} />,
+      onClick: () => navigate(groupPath(row.cluster.id, row.name)),
     }))
-    const rest = [...picture.clusters.values()].flatMap((cluster) => [
+    const clustersAndNodes = [...snapshot.clusters.values()].flatMap((cluster) => [
       {
         id: `cluster ${cluster.id}`,
         label: cluster.name,
         description: t('word.cluster'),
-        leftSection: <Dot condition={clusterCondition(cluster)} />,
-        onClick: () => go(toCluster(cluster.id)),
+        leftSection: <HealthDot condition={getClusterCondition(cluster)} />,
+        onClick: () => navigate(clusterPath(cluster.id)),
       },
       ...[...cluster.nodes.values()].map((node) => ({
         id: `node ${cluster.id}/${node.name}`,
         label: node.name,
         description: `${t('word.node')} · ${cluster.name}`,
         keywords: cluster.name,
-        leftSection: <Dot condition={isSilent(cluster) ? 'silent' : nodeCondition(node)} />,
-        onClick: () => go(toNode(cluster.id, node.name)),
+        leftSection: <HealthDot condition={isUnreachable(cluster) ? 'silent' : getNodeCondition(node)} />,
+        onClick: () => navigate(nodePath(cluster.id, node.name)),
       })),
     ])
-    return [...pages, ...groups, ...rest]
-  }, [picture, t, go, administrator])
+    return [...pages, ...groups, ...clustersAndNodes]
+  }, [snapshot, t, navigate, administrator])
 }

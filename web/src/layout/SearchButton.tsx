@@ -1,16 +1,16 @@
 import { Kbd, UnstyledButton } from '@mantine/core'
-import Magnifier from '@tabler/icons-react/icons/IconSearch'
-import { useWords } from '../i18n/format'
+import IconSearch from '@tabler/icons-react/icons/IconSearch'
+import { useI18n } from '../i18n/format'
 import classes from './SearchButton.module.css'
 
 /** Its window comes with the first use, or before. */
-const search = () => import('./Search').then(({ open }) => open())
+const openSearch = () => import('./Search').then(({ open }) => open())
 
 export function SearchButton() {
-  const { t } = useWords()
+  const { t } = useI18n()
   return (
-    <UnstyledButton className={classes.button} onClick={search}>
-      <Magnifier size={16} aria-hidden />
+    <UnstyledButton className={classes.button} onClick={openSearch}>
+      <IconSearch size={16} aria-hidden />
       <span className={classes.word}>{t('frame.search')}</span>
       <Kbd size="xs" className={classes.word} aria-hidden>
         Ctrl K

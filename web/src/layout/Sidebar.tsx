@@ -1,37 +1,37 @@
 import { ScrollArea, TextInput } from '@mantine/core'
 import { useMemo, useState } from 'react'
 import { Link, useLocation } from 'wouter'
-import { Dot } from '../components/Health'
-import { useWords } from '../i18n/format'
+import { HealthDot } from '../components/Health'
+import { useI18n } from '../i18n/format'
 import { PAGES } from '../pages'
-import { clusterCondition, groupsByCluster, worst } from '../state/health'
-import { usePicture } from '../state/liveStore'
-import { toCluster, toGroup } from '../state/url'
+import { getClusterCondition, getGroupRowsByCluster, getWorstCondition } from '../state/health'
+import { useSnapshot } from '../state/liveStore'
+import { clusterPath, groupPath } from '../state/url'
 import { useVisitor } from '../state/visitor'
 import classes from './Sidebar.module.css'
 
 /** From so many clusters on their list has a filter. */
-const MANY = 12
+const FILTER_THRESHOLD = 12
 
 /** The menu, and every cluster with the groups of the one that is open. */
 export function Sidebar() {
-  const { t } = useWords()
+  const { t } = useI18n()
   const { administrator } = useVisitor()
   const [path] = useLocation()
-  const [words, setWords] = useState('')
-  const picture = usePicture()
-  const groups = useMemo(() => groupsByCluster(picture), [picture])
-  const clusters = [...picture.clusters.values()]
-    .filter((cluster) => cluster.name.toLowerCase().includes(words.toLowerCase()))
+  const [filter, setFilter] = useState('')
+  const snapshot = useSnapshot()
+  const groups = useMemo(() => getGroupRowsByCluster(snapshot), [snapshot])
+  const clusters = [...snapshot.clusters.values()]
+    .filter((cluster) => cluster.name.toLowerCase().includes(filter.toLowerCase()))
     .sort((a, b) => a.name.localeCompare(b.name))
   return (
     <ScrollArea className={classes.all} type="auto">
       <div>
         <ul>
-          {PAGES.filter((one) => one.menu && (administrator || !one.administrator)).map(
-            ({ path: to, menu, icon: Icon }) => (
-              <li key={to}>
-                <Link href={to} className={classes.item} aria-current={path === to ? 'page' : undefined}>
+          {PAGES.filter((route) => route.menu && (administrator || !route.adminOnly)).map(
+            ({ path: href, menu, icon: Icon }) => (
+              <li key={href}>
+                <Link href={href} className={classes.item} aria-current={path === href ? 'page' : undefined}>
                   {Icon && <Icon size={18} aria-hidden />}
                   {t(`menu.${menu}`)}
                 </Link>
@@ -40,41 +40,46 @@ export function Sidebar() {
           )}
         </ul>
         <h2 className={classes.heading}>{t('frame.clusters')}</h2>
-        {picture.clusters.size > MANY && (
+        {snapshot.clusters.size > FILTER_THRESHOLD && (
           <TextInput
             size="xs"
             mx={8}
             mb={6}
             placeholder={t('frame.filter')}
             aria-label={t('frame.filter')}
-            value={words}
-            onChange={(event) => setWords(event.currentTarget.value)}
+            value={filter}
+            onChange={(event) => setFilter(event.currentTarget.value)}
           />
         )}
         <ul>
           {clusters.map((cluster) => {
-            const own = groups.get(cluster.id) ?? []
-            const to = toCluster(cluster.id)
-            const open = path === to || path.startsWith(`${to}/`) || picture.clusters.size === 1
+            const clusterGroups = groups.get(cluster.id) ?? []
+            const href = clusterPath(cluster.id)
+            const open = path === href || path.startsWith(`${href}/`) || snapshot.clusters.size === 1
             return (
               <li key={cluster.id}>
-                <Link href={to} className={classes.item} aria-current={path === to ? 'page' : undefined}>
-                  <Dot condition={worst([clusterCondition(cluster), ...own.map((row) => row.condition)])} />
+                <Link href={href} className={classes.item} aria-current={path === href ? 'page' : undefined}>
+                  <HealthDot
+                    condition={getWorstCondition([
+                      getClusterCondition(cluster),
+                      ...clusterGroups.map((row) => row.condition),
+                    ])}
+                  />
                   <span className="one-line">{cluster.name}</span>
-                  <span className={classes.count}>{own.length || ''}</span>
+                  <span className={classes.count}>{clusterGroups.length || ''}</span>
                 </Link>
                 {open && (
                   <ul className={classes.groups}>
-                    {own.map((row) => {
-                      const there = toGroup(cluster.id, row.name)
+                    {clusterGroups.map((row) => {
+                      const groupHref = groupPath(cluster.id, row.name)
                       return (
                         <li key={row.key}>
                           <Link
-                            href={there}
+                            href={groupHref}
                             className={classes.item}
-                            aria-current={path === there ? 'page' : undefined}
+                            aria-current={path === groupHref ? 'page' : undefined}
                           >
-                            <Dot condition={row.condition} />
+                            <HealthDot condition={row.condition} />
                             <span className="one-line">{row.name}</span>
                           </Link>
                         </li>

@@ -1,11 +1,11 @@
 import { Alert, Button, PasswordInput, Select, Title } from '@mantine/core'
 import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query'
 import { useState } from 'react'
-import { ask } from '../api/client'
+import { rpc } from '../api/client'
 import { Panel } from '../components/Panel'
 import { Own, type Session } from '../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../i18n/format'
-import { useBecome, useVisitor } from '../state/visitor'
+import { useI18n } from '../i18n/format'
+import { useUpdateVisitor, useVisitor } from '../state/visitor'
 import classes from './Account.module.css'
 
 /** The person's own account: how times are written, the password, and where somebody is logged in. */
@@ -16,21 +16,21 @@ export default function Account() {
       <Title order={1} size="h3">
         {name}
       </Title>
-      <Zone />
-      <Password />
-      <Sessions />
+      <TimeZonePanel />
+      <PasswordPanel />
+      <SessionsPanel />
     </div>
   )
 }
 
-function Zone() {
-  const { t, said, fullTime } = useWords()
+function TimeZonePanel() {
+  const { t, localize, fullTime } = useI18n()
   const { preferences } = useVisitor()
-  const become = useBecome()
-  const wish = useMutation({
+  const updateVisitor = useUpdateVisitor()
+  const mutation = useMutation({
     mutationFn: (timeZone: string) =>
-      ask(Own.method.set, { language: preferences?.language, theme: preferences?.theme, timeZone }),
-    onSuccess: become,
+      rpc(Own.method.set, { language: preferences?.language, theme: preferences?.theme, timeZone }),
+    onSuccess: updateVisitor,
   })
   return (
     <Panel title={t('account.zone')}>
@@ -40,25 +40,25 @@ function Zone() {
         data={Intl.supportedValuesOf('timeZone')}
         value={preferences?.timeZone || null}
         placeholder={t('account.browser', { zone: Intl.DateTimeFormat().resolvedOptions().timeZone })}
-        onChange={(value) => wish.mutate(value ?? '')}
+        onChange={(value) => mutation.mutate(value ?? '')}
         searchable
         clearable
         limit={80}
-        error={wish.error && said(wish.error.message)}
+        error={mutation.error && localize(mutation.error.message)}
       />
     </Panel>
   )
 }
 
-function Password() {
-  const { t, said } = useWords()
-  const [old, setOld] = useState('')
-  const [wanted, setWanted] = useState('')
-  const change = useMutation({
-    mutationFn: () => ask(Own.method.changePassword, { old, new: wanted }),
+function PasswordPanel() {
+  const { t, localize } = useI18n()
+  const [oldPassword, setOldPassword] = useState('')
+  const [newPassword, setNewPassword] = useState('')
+  const mutation = useMutation({
+    mutationFn: () => rpc(Own.method.changePassword, { old: oldPassword, new: newPassword }),
     onSuccess: () => {
-      setOld('')
-      setWanted('')
+      setOldPassword('')
+      setNewPassword('')
     },
   })
   return (
@@ -67,31 +67,31 @@ function Password() {
         className={classes.form}
         onSubmit={(event) => {
           event.preventDefault()
-          change.mutate()
+          mutation.mutate()
         }}
       >
         <PasswordInput
           label={t('account.old')}
-          value={old}
-          onChange={(event) => setOld(event.currentTarget.value)}
+          value={oldPassword}
+          onChange={(event) => setOldPassword(event.currentTarget.value)}
           autoComplete="current-password"
         />
         <PasswordInput
           label={t('account.new')}
-          value={wanted}
-          onChange={(event) => setWanted(event.currentTarget.value)}
+          value={newPassword}
+          onChange={(event) => setNewPassword(event.currentTarget.value)}
           autoComplete="new-password"
         />
-        <Button type="submit" loading={change.isPending} disabled={!old || !wanted}>
+        <Button type="submit" loading={mutation.isPending} disabled={!oldPassword || !newPassword}>
           {t('account.change')}
         </Button>
       </form>
-      {change.error && (
+      {mutation.error && (
         <Alert color="red" mt="sm" role="alert">
-          {said(change.error.message)}
+          {localize(mutation.error.message)}
         </Alert>
       )}
-      {change.isSuccess && (
+      {mutation.isSuccess && (
         <Alert color="green" mt="sm" role="status">
           {t('account.changed')}
         </Alert>
@@ -100,40 +100,41 @@ function Password() {
   )
 }
 
-const SESSIONS = ['sessions']
+const SESSIONS_KEY = ['sessions']
 
-function Sessions() {
-  const { t, time, fullTime } = useWords()
-  const queries = useQueryClient()
-  const sessions = useQuery({ queryKey: SESSIONS, queryFn: () => ask(Own.method.listSessions, {}) }).data
-  const end = useMutation({
-    mutationFn: (id: string) => ask(Own.method.endSession, { id }),
-    onSuccess: (left) => queries.setQueryData(SESSIONS, left),
+function SessionsPanel() {
+  const { t, time, fullTime } = useI18n()
+  const queryClient = useQueryClient()
+  const sessions = useQuery({ queryKey: SESSIONS_KEY, queryFn: () => rpc(Own.method.listSessions, {}) }).data
+  const endSession = useMutation({
+    mutationFn: (id: string) => rpc(Own.method.endSession, { id }),
+    onSuccess: (remaining) => queryClient.setQueryData(SESSIONS_KEY, remaining),
   })
-  const others = sessions?.sessions.filter((one) => !one.current) ?? []
-  const about = (one: Session) => [named(one.browser), one.address].filter(Boolean).join(' · ')
+  const others = sessions?.sessions.filter((session) => !session.current) ?? []
+  const describeSession = (session: Session) =>
+    [describeUserAgent(session.browser), session.address].filter(Boolean).join(' · ')
   return (
     <Panel
       title={t('account.sessions')}
       aside={
         others.length > 1 && (
-          <Button size="compact-sm" variant="default" onClick={() => end.mutate('')}>
+          <Button size="compact-sm" variant="default" onClick={() => endSession.mutate('')}>
             {t('account.endAll')}
           </Button>
         )
       }
     >
       <ul className={classes.sessions}>
-        {sessions?.sessions.map((one) => (
-          <li key={one.id}>
+        {sessions?.sessions.map((session) => (
+          <li key={session.id}>
             <span>
-              <b>{about(one)}</b>
-              <span className="quiet small" title={fullTime(one.created)}>
-                {one.current ? t('account.this') : t('account.seen', { time: time(one.seen) })}
+              <b>{describeSession(session)}</b>
+              <span className="quiet small" title={fullTime(session.created)}>
+                {session.current ? t('account.this') : t('account.seen', { time: time(session.seen) })}
               </span>
             </span>
-            {!one.current && (
-              <Button size="compact-sm" variant="default" onClick={() => end.mutate(one.id)}>
+            {!session.current && (
+              <Button size="compact-sm" variant="default" onClick={() => endSession.mutate(session.id)}>
                 {t('account.end')}
               </Button>
             )}
@@ -145,8 +146,8 @@ function Sessions() {
 }
 
 /** "Firefox, Windows" of the long line that a browser sends. */
-function named(agent: string): string {
-  const browser = /(Edg|Firefox|Chrome|Safari)/.exec(agent)?.[1]?.replace('Edg', 'Edge')
-  const system = /(Windows|Android|iPhone|iPad|Mac OS X|Linux)/.exec(agent)?.[1]
-  return [browser, system].filter(Boolean).join(', ') || agent.slice(0, 40)
+function describeUserAgent(userAgent: string): string {
+  const browser = /(Edg|Firefox|Chrome|Safari)/.exec(userAgent)?.[1]?.replace('Edg', 'Edge')
+  const system = /(Windows|Android|iPhone|iPad|Mac OS X|Linux)/.exec(userAgent)?.[1]
+  return [browser, system].filter(Boolean).join(', ') || userAgent.slice(0, 40)
 }

@@ -1,71 +1,82 @@
 import { ActionIcon, Button, Center, Loader, Title } from '@mantine/core'
-import Previous from '@tabler/icons-react/icons/IconChevronLeft'
-import Next from '@tabler/icons-react/icons/IconChevronRight'
-import Printer from '@tabler/icons-react/icons/IconPrinter'
+import IconChevronLeft from '@tabler/icons-react/icons/IconChevronLeft'
+import IconChevronRight from '@tabler/icons-react/icons/IconChevronRight'
+import IconPrinter from '@tabler/icons-react/icons/IconPrinter'
 import { useQuery } from '@tanstack/react-query'
 import { Link } from 'wouter'
-import { ask } from '../api/client'
+import { rpc } from '../api/client'
 import { type GroupAvailability, type Interruption, Past } from '../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../i18n/format'
-import { exactly, milliseconds, monthOf, moved, share } from '../state/availability'
-import { usePicture } from '../state/liveStore'
-import { instant, useZone } from '../state/timeZone'
-import { toEvents, toGroup, useAddress } from '../state/url'
+import { useI18n } from '../i18n/format'
+import {
+  addMonths,
+  formatAvailability,
+  formatPreciseDuration,
+  getMonth,
+  toMilliseconds,
+} from '../state/availability'
+import { useSnapshot } from '../state/liveStore'
+import { parseLocalTime, useTimeZone } from '../state/timeZone'
+import { eventsPath, groupPath, useUrlParam } from '../state/url'
 import classes from './Availability.module.css'
 
 /** Milliseconds before and after an interruption in which its reasons stand. */
-const AROUND = 60_000
+const EVENT_MARGIN_MS = 60_000
 
 /** How much of a month each group served, with every interruption: made to be printed. */
 export default function Availability() {
-  const { t, said, language, fullTime } = useWords()
-  const timeZone = useZone()
-  const now = monthOf(new Date(), timeZone)
-  const [chosen, choose] = useAddress('month')
-  const month = chosen || now
-  const clusters = usePicture().clusters
+  const { t, localize, language, fullTime } = useI18n()
+  const timeZone = useTimeZone()
+  const currentMonth = getMonth(new Date(), timeZone)
+  const [selected, setSelected] = useUrlParam('month')
+  const month = selected || currentMonth
+  const clusters = useSnapshot().clusters
   const { data, error, isPending } = useQuery({
     queryKey: ['past', 'availability', month, timeZone],
-    queryFn: () => ask(Past.method.availability, { month, timeZone }),
+    queryFn: () => rpc(Past.method.availability, { month, timeZone }),
   })
-  const name = new Intl.DateTimeFormat(language, { year: 'numeric', month: 'long', timeZone: 'UTC' })
-  const names = (one: GroupAvailability) => clusters.get(one.cluster)?.name ?? one.cluster
+  const monthFormat = new Intl.DateTimeFormat(language, { year: 'numeric', month: 'long', timeZone: 'UTC' })
+  const getClusterName = (entry: GroupAvailability) => clusters.get(entry.cluster)?.name ?? entry.cluster
   const groups = [...(data?.groups ?? [])].sort(
-    (a, b) => names(a).localeCompare(names(b)) || a.group.localeCompare(b.group),
+    (a, b) => getClusterName(a).localeCompare(getClusterName(b)) || a.group.localeCompare(b.group),
   )
-  const go = (by: number) => choose(moved(month, by) === now ? '' : moved(month, by))
+  const shiftMonth = (count: number) =>
+    setSelected(addMonths(month, count) === currentMonth ? '' : addMonths(month, count))
   return (
     <div className="stack">
       <header className="row wrap apart">
         <Title order={1} size="h3">
-          {t('menu.availability')}: {name.format(Date.parse(`${month}-01T00:00:00Z`) || 0)}
+          {t('menu.availability')}: {monthFormat.format(Date.parse(`${month}-01T00:00:00Z`) || 0)}
         </Title>
         <div className={`row ${classes.controls}`}>
           <ActionIcon
             variant="default"
             size={36}
             aria-label={t('availability.before')}
-            onClick={() => go(-1)}
+            onClick={() => shiftMonth(-1)}
           >
-            <Previous size={18} />
+            <IconChevronLeft size={18} />
           </ActionIcon>
           <ActionIcon
             variant="default"
             size={36}
             aria-label={t('availability.after')}
-            disabled={month >= now}
-            onClick={() => go(1)}
+            disabled={month >= currentMonth}
+            onClick={() => shiftMonth(1)}
           >
-            <Next size={18} />
+            <IconChevronRight size={18} />
           </ActionIcon>
-          <Button variant="default" leftSection={<Printer size={16} aria-hidden />} onClick={() => print()}>
+          <Button
+            variant="default"
+            leftSection={<IconPrinter size={16} aria-hidden />}
+            onClick={() => print()}
+          >
             {t('availability.print')}
           </Button>
         </div>
       </header>
       {error && (
         <p role="alert" className="warn">
-          {said(error.message)}
+          {localize(error.message)}
         </p>
       )}
       {data?.from && (
@@ -89,14 +100,14 @@ export default function Availability() {
                 <th scope="col">{t('availability.unknown')}</th>
               </tr>
             </thead>
-            {groups.map((one) => (
-              <Group
-                key={`${one.cluster}/${one.group}`}
-                of={one}
+            {groups.map((entry) => (
+              <GroupRows
+                key={`${entry.cluster}/${entry.group}`}
+                availability={entry}
                 month={month}
-                from={milliseconds(data?.from)}
-                until={milliseconds(data?.until)}
-                cluster={clusters.size > 1 ? names(one) : ''}
+                from={toMilliseconds(data?.from)}
+                until={toMilliseconds(data?.until)}
+                cluster={clusters.size > 1 ? getClusterName(entry) : ''}
               />
             ))}
           </table>
@@ -113,8 +124,8 @@ export default function Availability() {
   )
 }
 
-interface GroupProps {
-  of: GroupAvailability
+interface GroupRowsProps {
+  availability: GroupAvailability
   cluster: string
   month: string
   /** What is known of the month, in milliseconds. */
@@ -122,35 +133,37 @@ interface GroupProps {
   until: number
 }
 
-function Group({ of, cluster, month, from, until }: GroupProps) {
-  const { t, language, duration } = useWords()
-  const [known, down, planned] = [of.known, of.down, of.planned].map(milliseconds) as [number, number, number]
-  const served = share(known, down, language)
-  const unknown = until - from - known
+function GroupRows({ availability, cluster, month, from, until }: GroupRowsProps) {
+  const { t, language, duration } = useI18n()
+  const [observed, down, planned] = [availability.known, availability.down, availability.planned].map(
+    toMilliseconds,
+  ) as [number, number, number]
+  const percentage = formatAvailability(observed, down, language)
+  const unknown = until - from - observed
   return (
     <tbody>
       <tr className={classes.group}>
         <th scope="row">
-          <Link href={toGroup(of.cluster, of.group)}>{of.group}</Link>
+          <Link href={groupPath(availability.cluster, availability.group)}>{availability.group}</Link>
           {cluster && <span className="quiet small"> {cluster}</span>}
         </th>
         <td data-health={down - planned > 0 ? 'alone' : 'well'}>
-          <b>{served}</b>
+          <b>{percentage}</b>
         </td>
-        <td>{down > planned ? exactly(down - planned, duration) : '–'}</td>
-        <td>{planned ? exactly(planned, duration) : '–'}</td>
-        <td>{unknown > 1000 ? exactly(unknown, duration) : '–'}</td>
+        <td>{down > planned ? formatPreciseDuration(down - planned, duration) : '–'}</td>
+        <td>{planned ? formatPreciseDuration(planned, duration) : '–'}</td>
+        <td>{unknown > 1000 ? formatPreciseDuration(unknown, duration) : '–'}</td>
       </tr>
       <tr>
         <td colSpan={5}>
-          <Month of={of} month={month} from={from} until={until} />
+          <MonthTimeline availability={availability} month={month} from={from} until={until} />
         </td>
       </tr>
-      {of.interruptions.map((one) => (
-        <Interrupted
-          key={`${one.begin?.seconds}.${one.begin?.nanos}`}
-          one={one}
-          to={eventsOf(of, one)}
+      {availability.interruptions.map((interruption) => (
+        <InterruptionRow
+          key={`${interruption.begin?.seconds}.${interruption.begin?.nanos}`}
+          interruption={interruption}
+          href={getEventsHref(availability, interruption)}
           t={t}
         />
       ))}
@@ -159,33 +172,37 @@ function Group({ of, cluster, month, from, until }: GroupProps) {
 }
 
 /** What happened around an interruption. */
-function eventsOf(of: GroupAvailability, one: Interruption): string {
-  const at = milliseconds(one.begin)
-  return toEvents(`group:${of.cluster}/${of.group}`, at - AROUND, at + milliseconds(one.lasted) + AROUND)
+function getEventsHref(availability: GroupAvailability, interruption: Interruption): string {
+  const at = toMilliseconds(interruption.begin)
+  return eventsPath(
+    `group:${availability.cluster}/${availability.group}`,
+    at - EVENT_MARGIN_MS,
+    at + toMilliseconds(interruption.lasted) + EVENT_MARGIN_MS,
+  )
 }
 
 /** The whole month as a line, with every interruption on it. */
-function Month({ of, month, from, until }: Omit<GroupProps, 'cluster'>) {
-  const { t, fullTime, duration } = useWords()
-  const zone = useZone()
-  const begin = instant(`${month}-01T00:00`, zone)
-  const length = instant(`${moved(month, 1)}-01T00:00`, zone) - begin
-  const share = (time: number) => `${Math.min(100, Math.max(0, (100 * (time - begin)) / length))}%`
-  const wide = (time: number) => `${Math.min(100, (100 * time) / length)}%`
+function MonthTimeline({ availability, month, from, until }: Omit<GroupRowsProps, 'cluster'>) {
+  const { t, fullTime, duration } = useI18n()
+  const zone = useTimeZone()
+  const begin = parseLocalTime(`${month}-01T00:00`, zone)
+  const length = parseLocalTime(`${addMonths(month, 1)}-01T00:00`, zone) - begin
+  const toOffset = (time: number) => `${Math.min(100, Math.max(0, (100 * (time - begin)) / length))}%`
+  const toWidth = (time: number) => `${Math.min(100, (100 * time) / length)}%`
   return (
     <div className={classes.month}>
-      <i data-health="well" style={{ left: share(from), width: wide(until - from) }} />
-      {of.interruptions.map((one) => {
-        const at = milliseconds(one.begin)
-        const lasted = exactly(milliseconds(one.lasted), duration)
+      <i data-health="well" style={{ left: toOffset(from), width: toWidth(until - from) }} />
+      {availability.interruptions.map((interruption) => {
+        const at = toMilliseconds(interruption.begin)
+        const durationText = formatPreciseDuration(toMilliseconds(interruption.lasted), duration)
         return (
           <Link
             key={at}
-            href={eventsOf(of, one)}
-            data-health={one.planned ? 'moving' : 'failed'}
-            style={{ left: share(at), width: wide(milliseconds(one.lasted)) }}
-            aria-label={t('availability.mark', { time: fullTime(at), for: lasted })}
-            title={t('availability.mark', { time: fullTime(at), for: lasted })}
+            href={getEventsHref(availability, interruption)}
+            data-health={interruption.planned ? 'moving' : 'failed'}
+            style={{ left: toOffset(at), width: toWidth(toMilliseconds(interruption.lasted)) }}
+            aria-label={t('availability.mark', { time: fullTime(at), for: durationText })}
+            title={t('availability.mark', { time: fullTime(at), for: durationText })}
           />
         )
       })}
@@ -193,26 +210,26 @@ function Month({ of, month, from, until }: Omit<GroupProps, 'cluster'>) {
   )
 }
 
-interface InterruptedProps {
-  one: Interruption
-  to: string
+interface InterruptionRowProps {
+  interruption: Interruption
+  href: string
   t: (key: string) => string
 }
 
-function Interrupted({ one, to, t }: InterruptedProps) {
-  const { said, duration, fullTime } = useWords()
-  const lasted = exactly(milliseconds(one.lasted), duration)
+function InterruptionRow({ interruption, href, t }: InterruptionRowProps) {
+  const { localize, duration, fullTime } = useI18n()
+  const durationText = formatPreciseDuration(toMilliseconds(interruption.lasted), duration)
   return (
     <tr className={classes.interruption}>
       <td colSpan={2}>
-        <Link href={to} className="link">
-          <time>{fullTime(one.begin)}</time>
+        <Link href={href} className="link">
+          <time>{fullTime(interruption.begin)}</time>
         </Link>{' '}
-        {said(one.cause)}
+        {localize(interruption.cause)}
       </td>
-      <td>{!one.planned && lasted}</td>
-      <td>{one.planned && lasted}</td>
-      <td>{one.planned && <span className="small">{t('availability.asked')}</span>}</td>
+      <td>{!interruption.planned && durationText}</td>
+      <td>{interruption.planned && durationText}</td>
+      <td>{interruption.planned && <span className="small">{t('availability.asked')}</span>}</td>
     </tr>
   )
 }

@@ -1,65 +1,65 @@
 import { useQuery } from '@tanstack/react-query'
 import { useMemo } from 'react'
 import { Link } from 'wouter'
-import { ask } from '../api/client'
-import { OnANode } from '../components/AdminCommands'
-import { Sure } from '../components/ConfirmButton'
-import { Events, joined } from '../components/EventList'
+import { rpc } from '../api/client'
+import { AdminCommands } from '../components/AdminCommands'
+import { ConfirmButton } from '../components/ConfirmButton'
+import { EventList, mergeEvents } from '../components/EventList'
 import { Health } from '../components/Health'
 import { Heartbeats } from '../components/Heartbeats'
 import { NodeHealth } from '../components/NodeHealth'
-import { Missing } from '../components/NotFound'
-import { Head } from '../components/PageHeader'
-import { Facts, Panel } from '../components/Panel'
-import { NoMajority } from '../components/QuorumAlert'
-import { Requests } from '../components/RecentOperations'
-import { Typed } from '../components/ShellCommand'
+import { NotFound } from '../components/NotFound'
+import { PageHeader } from '../components/PageHeader'
+import { Panel, PropertyList } from '../components/Panel'
+import { QuorumAlert } from '../components/QuorumAlert'
+import { RecentOperations } from '../components/RecentOperations'
+import { ShellCommand } from '../components/ShellCommand'
 import { Clusters } from '../generated/hasys/manager/v1/manager_pb'
 import { Maintenance, Status } from '../generated/hasys/v1/api_pb'
-import { useWords } from '../i18n/format'
-import { giving } from '../state/access'
-import { clusterCondition, groupRows } from '../state/health'
-import { usePicture } from '../state/liveStore'
-import { type Cluster, isClosed, isSilent } from '../state/snapshot'
-import { toClusterSettings, toGroup, toNode } from '../state/url'
+import { useI18n } from '../i18n/format'
+import { buildGrantCommand } from '../state/access'
+import { getClusterCondition, getGroupRows } from '../state/health'
+import { useSnapshot } from '../state/liveStore'
+import { type Cluster, isAccessDenied, isUnreachable } from '../state/snapshot'
+import { clusterSettingsPath, groupPath, nodePath } from '../state/url'
 import { useVisitor } from '../state/visitor'
 import classes from './Cluster.module.css'
 import { ClusterHealth } from './Clusters'
 
 export default function ClusterPage({ cluster: id }: { cluster: string }) {
-  const picture = usePicture()
-  const { t } = useWords()
-  const cluster = picture.clusters.get(id)
-  const groups = useMemo(() => groupRows(picture).filter((row) => row.cluster.id === id), [picture, id])
-  if (!picture.time) return null
-  if (!cluster) return <Missing what={id} />
-  if (isClosed(cluster)) return <Closed cluster={cluster} />
-  const silent = isSilent(cluster)
-  const condition = clusterCondition(cluster)
+  const snapshot = useSnapshot()
+  const { t } = useI18n()
+  const cluster = snapshot.clusters.get(id)
+  const groups = useMemo(() => getGroupRows(snapshot).filter((row) => row.cluster.id === id), [snapshot, id])
+  if (!snapshot.time) return null
+  if (!cluster) return <NotFound name={id} />
+  if (isAccessDenied(cluster)) return <AccessDenied cluster={cluster} />
+  const unreachable = isUnreachable(cluster)
+  const condition = getClusterCondition(cluster)
   return (
-    <div className={`stack ${silent ? 'stale' : ''}`}>
-      <Head
+    <div className={`stack ${unreachable ? 'stale' : ''}`}>
+      <PageHeader
         title={cluster.name}
         state={<ClusterHealth cluster={cluster} condition={condition} />}
         actions={
           <div className="row">
-            {!silent && (
-              <Link href={toClusterSettings(id)} className="link">
+            {!unreachable && (
+              <Link href={clusterSettingsPath(id)} className="link">
                 {t('settings.open')}
               </Link>
             )}
-            <Leave cluster={cluster} />
+            <RemoveClusterButton cluster={cluster} />
           </div>
         }
       />
-      <Leads cluster={cluster} />
+      <LeaderSummary cluster={cluster} />
       <div className="tiles">
         <Panel title={t('cluster.groups')}>
           <ul className={classes.list}>
             {groups.map((row) => (
               <li key={row.key}>
                 <span className="one-line">
-                  <Link href={toGroup(id, row.name)} className="name">
+                  <Link href={groupPath(id, row.name)} className="name">
                     {row.name}
                   </Link>{' '}
                   <span className="quiet">{row.view.active}</span>
@@ -70,10 +70,10 @@ export default function ClusterPage({ cluster: id }: { cluster: string }) {
           </ul>
           {!groups.length && <p className="quiet small">{t('overview.none')}</p>}
         </Panel>
-        <Members cluster={cluster} silent={silent} />
-        <Decisions cluster={cluster} silent={silent} />
-        {cluster.view?.quorum && !silent && <Heartbeats cluster={cluster} />}
-        <OnANode
+        <MembersPanel cluster={cluster} unreachable={unreachable} />
+        <ConsensusPanel cluster={cluster} unreachable={unreachable} />
+        {cluster.view?.quorum && !unreachable && <Heartbeats cluster={cluster} />}
+        <AdminCommands
           commands={{
             add: 'hasys member add n3 --address 192.0.2.13',
             backup: `hasys backup ${cluster.name}.backup`,
@@ -83,35 +83,35 @@ export default function ClusterPage({ cluster: id }: { cluster: string }) {
           }}
         />
       </div>
-      <Requests cluster={cluster} silent={silent} />
+      <RecentOperations cluster={cluster} unreachable={unreachable} />
       <Panel title={t('group.events')} flush>
-        <Events events={joined(cluster.events)} most={20} />
+        <EventList events={mergeEvents(cluster.events)} limit={20} />
       </Panel>
     </div>
   )
 }
 
 /** For administrators of the manager, also when the cluster is gone for good. */
-function Leave({ cluster }: { cluster: Cluster }) {
-  const { t } = useWords()
+function RemoveClusterButton({ cluster }: { cluster: Cluster }) {
+  const { t } = useI18n()
   const { administrator } = useVisitor()
   if (!administrator) return null
-  const act = () => ask(Clusters.method.remove, { id: cluster.id })
+  const removeCluster = () => rpc(Clusters.method.remove, { id: cluster.id })
   return (
-    <Sure title={t('clusters.leave')} typed={cluster.name} act={act}>
+    <ConfirmButton title={t('clusters.leave')} confirmationText={cluster.name} onConfirm={removeCluster}>
       <div>
         <p>{t('clusters.leaveWhy')}</p>
-        <Typed text="hasys manager list; hasys manager revoke NAME" />
+        <ShellCommand text="hasys manager list; hasys manager revoke NAME" />
       </div>
-    </Sure>
+    </ConfirmButton>
   )
 }
 
 /** Who decides. */
-function Leads({ cluster }: { cluster: Cluster }) {
-  const { t } = useWords()
+function LeaderSummary({ cluster }: { cluster: Cluster }) {
+  const { t } = useI18n()
   const view = cluster.view
-  if (!view?.quorum || view.rival) return <NoMajority cluster={cluster} />
+  if (!view?.quorum || view.rival) return <QuorumAlert cluster={cluster} />
   return (
     <p style={{ fontSize: '1.0625rem', maxWidth: '75ch' }}>
       {t('cluster.leads', { leader: view.leader, count: view.voters })}
@@ -120,19 +120,19 @@ function Leads({ cluster }: { cluster: Cluster }) {
 }
 
 /** For somebody without any right there. */
-function Closed({ cluster }: { cluster: Cluster }) {
-  const { t } = useWords()
+function AccessDenied({ cluster }: { cluster: Cluster }) {
+  const { t } = useI18n()
   const { name } = useVisitor()
   return (
     <div className="stack" style={{ maxWidth: 640 }}>
-      <Head
+      <PageHeader
         title={cluster.name}
         state={<ClusterHealth cluster={cluster} condition="stopped" />}
-        actions={<Leave cluster={cluster} />}
+        actions={<RemoveClusterButton cluster={cluster} />}
       />
       <p>{t('cluster.noRights')}</p>
-      <Typed
-        text={giving(
+      <ShellCommand
+        text={buildGrantCommand(
           { person: name },
           name.toLowerCase().replace(/[^a-z0-9]+/g, '-') || 'somebody',
           'Operator',
@@ -142,32 +142,32 @@ function Closed({ cluster }: { cluster: Cluster }) {
   )
 }
 
-function Members({ cluster, silent }: { cluster: Cluster; silent: boolean }) {
-  const { t, said } = useWords()
+function MembersPanel({ cluster, unreachable }: { cluster: Cluster; unreachable: boolean }) {
+  const { t, localize } = useI18n()
   const members = useQuery({
     queryKey: ['members', cluster.id, cluster.view?.leader, cluster.nodes.size],
-    queryFn: () => ask(Maintenance.method.listMembers, {}, cluster.id),
-    enabled: !silent,
+    queryFn: () => rpc(Maintenance.method.listMembers, {}, cluster.id),
+    enabled: !unreachable,
   }).data?.members
   return (
     <Panel title={t('cluster.members')}>
       <ul className={classes.list}>
         {[...cluster.nodes.values()].map((node) => {
-          const member = members?.find((one) => one.name === node.name)
-          const leads = cluster.view?.leader === node.name
+          const member = members?.find((candidate) => candidate.name === node.name)
+          const isLeader = cluster.view?.leader === node.name
           return (
             <li key={node.name}>
               <span>
-                <Link href={toNode(cluster.id, node.name)} className="name">
+                <Link href={nodePath(cluster.id, node.name)} className="name">
                   {node.name}
                 </Link>{' '}
                 <span className="quiet small">
-                  {[said(node.role), leads && said('Leader'), ...(member?.addresses ?? [])]
+                  {[localize(node.role), isLeader && localize('Leader'), ...(member?.addresses ?? [])]
                     .filter(Boolean)
                     .join(' · ')}
                 </span>
               </span>
-              <NodeHealth node={node} silent={silent} />
+              <NodeHealth node={node} unreachable={unreachable} />
             </li>
           )
         })}
@@ -176,16 +176,16 @@ function Members({ cluster, silent }: { cluster: Cluster; silent: boolean }) {
   )
 }
 
-const RENEWED = 3000
+const REFETCH_INTERVAL_MS = 3000
 
-function Decisions({ cluster, silent }: { cluster: Cluster; silent: boolean }) {
-  const { t, said, duration } = useWords()
-  const first = [...cluster.groups.keys()][0] ?? '' // only the cluster's own part counts
+function ConsensusPanel({ cluster, unreachable }: { cluster: Cluster; unreachable: boolean }) {
+  const { t, localize, duration } = useI18n()
+  const firstGroup = [...cluster.groups.keys()][0] ?? '' // only the cluster's own part counts
   const status = useQuery({
     queryKey: ['status', cluster.id],
-    queryFn: () => ask(Status.method.get, { group: first }, cluster.id),
-    refetchInterval: RENEWED,
-    enabled: !silent,
+    queryFn: () => rpc(Status.method.get, { group: firstGroup }, cluster.id),
+    refetchInterval: REFETCH_INTERVAL_MS,
+    enabled: !unreachable,
     retry: false,
   }).data
   const view = cluster.view
@@ -195,12 +195,12 @@ function Decisions({ cluster, silent }: { cluster: Cluster; silent: boolean }) {
   ].sort()
   return (
     <Panel title={t('cluster.decisions')}>
-      <Facts
-        of={[
+      <PropertyList
+        items={[
           [t('cluster.leader'), view?.leader || t('cluster.nobody')],
           [t('cluster.quorum'), t(view?.quorum ? 'cluster.yes' : 'cluster.no')],
           [t('cluster.voters'), view?.voters],
-          [t('cluster.policy'), view?.policy && said(view.policy)],
+          [t('cluster.policy'), view?.policy && localize(view.policy)],
           [t('cluster.profile'), view?.profile],
           [t('cluster.bound'), view?.failoverBound && duration(view.failoverBound)],
           [

@@ -1,66 +1,70 @@
 import { Alert, Button, Menu } from '@mantine/core'
-import Add from '@tabler/icons-react/icons/IconPlus'
+import IconPlus from '@tabler/icons-react/icons/IconPlus'
 import { useState } from 'react'
 import { Link } from 'wouter'
-import { Missing } from '../components/NotFound'
-import { Head } from '../components/PageHeader'
+import { NotFound } from '../components/NotFound'
+import { PageHeader } from '../components/PageHeader'
 import { Panel } from '../components/Panel'
-import { History } from '../form/ChangeHistory'
+import { ChangeHistory } from '../form/ChangeHistory'
 import { useDraft } from '../form/draft'
-import { Text } from '../form/ManifestPreview'
-import { keyOf, manifest } from '../form/manifests'
+import { ManifestPreview } from '../form/ManifestPreview'
+import { createManifest, getManifestKey } from '../form/manifests'
 import { ObjectForm } from '../form/ObjectForm'
 import { type Faults, Review } from '../form/Review'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import { useCluster } from '../state/liveStore'
-import { toCluster } from '../state/url'
+import { clusterPath } from '../state/url'
 import classes from './settings/Settings.module.css'
 
 /** Settings that concern every group: times, and how a lost node is switched off. */
 export default function ClusterSettings({ cluster: id }: { cluster: string }) {
-  const { t, said } = useWords()
+  const { t, localize } = useI18n()
   const cluster = useCluster(id)
   const draft = useDraft(id, '')
   const [faults, setFaults] = useState<Faults>(new Map())
-  if (!cluster) return <Missing what={id} />
-  const members = [...cluster.nodes.values()].filter((one) => one.role !== 'Witness').map((one) => one.name)
-  const own = draft.items.find((one) => one.kind === 'Cluster')
-  const fencing = draft.items.filter((one) => one.kind === 'Fencing')
-  const without = members.filter((name) => !fencing.some((one) => one.metadata.name === name)).sort()
-  const form = { draft, faults, members, inventories: [], commands: true }
+  if (!cluster) return <NotFound name={id} />
+  const members = [...cluster.nodes.values()]
+    .filter((node) => node.role !== 'Witness')
+    .map((node) => node.name)
+  const clusterManifest = draft.items.find((item) => item.kind === 'Cluster')
+  const fencing = draft.items.filter((item) => item.kind === 'Fencing')
+  const unfencedNodes = members.filter((name) => !fencing.some((item) => item.metadata.name === name)).sort()
+  const formProps = { draft, faults, members, inventories: [], canEditCommands: true }
   return (
     <div className="stack">
-      <Head
+      <PageHeader
         cluster={cluster}
         title={t('settings.title', { name: cluster.name })}
         actions={
-          <Button component={Link} href={toCluster(id)} variant="default">
+          <Button component={Link} href={clusterPath(id)} variant="default">
             {t('settings.toCluster')}
           </Button>
         }
       />
-      {draft.trouble && <Alert color="red">{said(draft.trouble)}</Alert>}
-      {own && (
+      {draft.error && <Alert color="red">{localize(draft.error)}</Alert>}
+      {clusterManifest && (
         <div className={classes.columns}>
           <div className="stack">
             <Panel title={t('settings.times')}>
-              <ObjectForm {...form} one={own} put={(next) => draft.put(next)} />
+              <ObjectForm {...formProps} manifest={clusterManifest} onChange={(next) => draft.put(next)} />
             </Panel>
             <Panel
               title={t('settings.fencing')}
               aside={
-                without.length > 0 && (
+                unfencedNodes.length > 0 && (
                   <Menu position="bottom-end">
                     <Menu.Target>
-                      <Button size="compact-sm" variant="light" leftSection={<Add size={14} />}>
+                      <Button size="compact-sm" variant="light" leftSection={<IconPlus size={14} />}>
                         {t('settings.add')}
                       </Button>
                     </Menu.Target>
                     <Menu.Dropdown>
-                      {without.map((name) => (
+                      {unfencedNodes.map((name) => (
                         <Menu.Item
                           key={name}
-                          onClick={() => draft.put(manifest('Fencing', name, { agent: 'fence_ipmilan' }))}
+                          onClick={() =>
+                            draft.put(createManifest('Fencing', name, { agent: 'fence_ipmilan' }))
+                          }
                         >
                           {name}
                         </Menu.Item>
@@ -72,29 +76,29 @@ export default function ClusterSettings({ cluster: id }: { cluster: string }) {
             >
               {!fencing.length && <p className="quiet small">{t('settings.noFencing')}</p>}
               <ul className={classes.monitors}>
-                {fencing.map((one) => (
-                  <li key={keyOf(one)} className={classes.body}>
+                {fencing.map((item) => (
+                  <li key={getManifestKey(item)} className={classes.body}>
                     <div className="row apart">
-                      <b>{one.metadata.name}</b>
+                      <b>{item.metadata.name}</b>
                       <Button
                         size="compact-sm"
                         color="red"
                         variant="subtle"
-                        onClick={() => draft.set(draft.items.filter((other) => other !== one))}
+                        onClick={() => draft.set(draft.items.filter((other) => other !== item))}
                       >
                         {t('settings.remove')}
                       </Button>
                     </div>
-                    <ObjectForm {...form} one={one} put={(next) => draft.put(next)} />
+                    <ObjectForm {...formProps} manifest={item} onChange={(next) => draft.put(next)} />
                   </li>
                 ))}
               </ul>
             </Panel>
-            <Review draft={draft} active="" show={setFaults} />
+            <Review draft={draft} active="" onFaults={setFaults} />
           </div>
           <div className="stack">
-            <Text items={draft.items} />
-            <History draft={draft} />
+            <ManifestPreview items={draft.items} />
+            <ChangeHistory draft={draft} />
           </div>
         </div>
       )}

@@ -4,18 +4,18 @@ import { Link } from 'wouter'
 import { AddCluster } from '../components/AddCluster'
 import { Health } from '../components/Health'
 import { type Column, Table } from '../components/Table'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import {
   CONDITIONS,
   type Condition,
-  clusterCondition,
+  compareConditions,
   type GroupRow,
-  groupsByCluster,
-  worseFirst,
+  getClusterCondition,
+  getGroupRowsByCluster,
 } from '../state/health'
-import { usePicture } from '../state/liveStore'
-import { type Cluster, isClosed } from '../state/snapshot'
-import { toCluster } from '../state/url'
+import { useSnapshot } from '../state/liveStore'
+import { type Cluster, isAccessDenied } from '../state/snapshot'
+import { clusterPath } from '../state/url'
 import { useVisitor } from '../state/visitor'
 
 interface Row {
@@ -27,21 +27,21 @@ interface Row {
 
 /** Who leads each cluster, and whether a majority agrees: what everything else rests on. */
 export default function Clusters() {
-  const { t } = useWords()
-  const picture = usePicture()
+  const { t } = useI18n()
+  const snapshot = useSnapshot()
   const { administrator } = useVisitor()
   const rows = useMemo(() => {
-    const groups = groupsByCluster(picture)
-    const made: Row[] = [...picture.clusters.values()].map((cluster) => ({
+    const groups = getGroupRowsByCluster(snapshot)
+    const unsorted: Row[] = [...snapshot.clusters.values()].map((cluster) => ({
       cluster,
-      condition: clusterCondition(cluster),
+      condition: getClusterCondition(cluster),
       groups: groups.get(cluster.id) ?? [],
-      time: picture.time,
+      time: snapshot.time,
     }))
-    return made.sort(
-      (a, b) => worseFirst(a.condition, b.condition) || a.cluster.name.localeCompare(b.cluster.name),
+    return unsorted.sort(
+      (a, b) => compareConditions(a.condition, b.condition) || a.cluster.name.localeCompare(b.cluster.name),
     )
-  }, [picture])
+  }, [snapshot])
   const columns = useColumns()
   return (
     <div className="stack">
@@ -55,25 +55,25 @@ export default function Clusters() {
         label={t('menu.clusters')}
         rows={rows}
         columns={columns}
-        keyOf={(row) => row.cluster.id}
-        to={(row) => toCluster(row.cluster.id)}
-        old={(row) => row.condition === 'silent'}
-        empty={picture.time ? t('clusters.none') : t('frame.loading')}
+        getRowKey={(row) => row.cluster.id}
+        getRowHref={(row) => clusterPath(row.cluster.id)}
+        isRowStale={(row) => row.condition === 'silent'}
+        empty={snapshot.time ? t('clusters.none') : t('frame.loading')}
       />
     </div>
   )
 }
 
 function useColumns(): Column<Row>[] {
-  const { t, said, time, duration } = useWords()
+  const { t, localize, time, duration } = useI18n()
   return useMemo(
     () => [
       {
         id: 'cluster',
         header: t('word.cluster'),
-        value: (row) => row.cluster.name,
+        sortValue: (row) => row.cluster.name,
         cell: (row) => (
-          <Link href={toCluster(row.cluster.id)} className="name">
+          <Link href={clusterPath(row.cluster.id)} className="name">
             {row.cluster.name}
           </Link>
         ),
@@ -82,68 +82,69 @@ function useColumns(): Column<Row>[] {
         id: 'state',
         header: t('word.state'),
         width: 150,
-        value: (row) => CONDITIONS.indexOf(row.condition),
+        sortValue: (row) => CONDITIONS.indexOf(row.condition),
         cell: (row) => <ClusterHealth cluster={row.cluster} condition={row.condition} />,
       },
       {
         id: 'leader',
         header: t('cluster.leader'),
         width: 110,
-        value: (row) => row.cluster.view?.leader ?? '',
+        sortValue: (row) => row.cluster.view?.leader ?? '',
         cell: (row) => row.cluster.view?.leader || '–',
       },
       {
         id: 'voters',
         header: t('cluster.voters'),
         width: 110,
-        from: 900,
-        value: (row) => row.cluster.view?.voters ?? 0,
+        minViewport: 900,
+        sortValue: (row) => row.cluster.view?.voters ?? 0,
         cell: (row) => row.cluster.view?.voters,
       },
       {
         id: 'groups',
         header: t('cluster.groups'),
         width: '24%',
-        from: 600,
-        value: (row) => row.groups.length,
+        minViewport: 600,
+        sortValue: (row) => row.groups.length,
         cell: (row) =>
           CONDITIONS.map(
-            (one) => [one, row.groups.filter((group) => group.condition === one).length] as const,
+            (condition) =>
+              [condition, row.groups.filter((group) => group.condition === condition).length] as const,
           )
             .filter(([, count]) => count > 0)
-            .map(([one, count]) => `${count} ${t(`condition.${one}`)}`)
+            .map(([condition, count]) => `${count} ${t(`condition.${condition}`)}`)
             .join(' · '),
       },
       {
         id: 'bound',
         header: t('clusters.bound'),
         width: 130,
-        from: 1200,
+        minViewport: 1200,
         cell: (row) => row.cluster.view?.failoverBound && duration(row.cluster.view.failoverBound),
       },
       {
         id: 'heard',
         header: t('clusters.heard'),
         width: '20%',
-        from: 1400,
-        value: (row) => row.cluster.heard ?? row.time,
+        minViewport: 1400,
+        sortValue: (row) => row.cluster.lastSeen ?? row.time,
         cell: (row) =>
           row.condition === 'silent' ? (
-            <span title={said(row.cluster.trouble)}>
-              {time(row.cluster.heard)} {said(row.cluster.trouble)}
+            <span title={localize(row.cluster.error)}>
+              {time(row.cluster.lastSeen)} {localize(row.cluster.error)}
             </span>
           ) : (
             time(row.time)
           ),
       },
     ],
-    [t, said, time, duration],
+    [t, localize, time, duration],
   )
 }
 
 export function ClusterHealth({ cluster, condition }: { cluster: Cluster; condition: Condition }) {
-  const { t } = useWords()
-  const text = isClosed(cluster)
+  const { t } = useI18n()
+  const text = isAccessDenied(cluster)
     ? t('clusters.closed')
     : condition === 'failed'
       ? t('cluster.noQuorum')

@@ -1,38 +1,38 @@
 import { ActionIcon, Alert, Button, Drawer, Menu } from '@mantine/core'
 import { useMediaQuery } from '@mantine/hooks'
-import Undo from '@tabler/icons-react/icons/IconArrowBackUp'
-import Redo from '@tabler/icons-react/icons/IconArrowForwardUp'
-import Add from '@tabler/icons-react/icons/IconPlus'
+import IconArrowBackUp from '@tabler/icons-react/icons/IconArrowBackUp'
+import IconArrowForwardUp from '@tabler/icons-react/icons/IconArrowForwardUp'
+import IconPlus from '@tabler/icons-react/icons/IconPlus'
 import { Background, Controls, MarkerType, ReactFlow, useReactFlow } from '@xyflow/react'
 import '@xyflow/react/dist/style.css'
 import { ReactFlowProvider } from '@xyflow/react'
 import { useEffect, useState } from 'react'
 import { Link } from 'wouter'
-import { Missing } from '../components/NotFound'
-import { Head } from '../components/PageHeader'
+import { NotFound } from '../components/NotFound'
+import { PageHeader } from '../components/PageHeader'
 import { type Draft, useDraft } from '../form/draft'
-import { closesCircle, renamed, withAfter, withoutStep } from '../form/effects'
-import { begun } from '../form/Fields'
-import { freeName, keyOf, type Manifest, manifest } from '../form/manifests'
+import { removeStep, replaceStep, withAfter, wouldCreateCycle } from '../form/effects'
+import { createInitialValue } from '../form/Fields'
+import { createManifest, findUnusedName, getManifestKey, type Manifest } from '../form/manifests'
 import { ObjectForm } from '../form/ObjectForm'
 import { type Faults, Review } from '../form/Review'
-import { SPECS, STEPS } from '../form/schema'
+import { SPECS, STEP_KINDS } from '../form/schema'
 import { useInventories } from '../form/suggestions'
-import { useWords } from '../i18n/format'
-import { longest } from '../state/criticalPath'
+import { useI18n } from '../i18n/format'
+import { findCriticalPath } from '../state/criticalPath'
 import { useCluster } from '../state/liveStore'
-import { useRights } from '../state/permissions'
-import { toGroup, toSettings } from '../state/url'
+import { usePermissions } from '../state/permissions'
+import { groupPath, groupSettingsPath } from '../state/url'
 import { Arrow, type ArrowEdge } from './flow/Arrow'
-import { Longest, useStartTimes } from './flow/CriticalPathSummary'
+import { CriticalPathSummary, useStartDurations } from './flow/CriticalPathSummary'
 import classes from './flow/Flow.module.css'
-import { usePlaces } from './flow/layout'
-import { iconOf, Step, type StepNode } from './flow/Step'
+import { useFlowLayout } from './flow/layout'
+import { getKindIcon, Step, type StepNode } from './flow/Step'
 
-const KINDS = { step: Step }
-const ARROWS = { arrow: Arrow }
+const NODE_TYPES = { step: Step }
+const EDGE_TYPES = { arrow: Arrow }
 /** What a new step is called until somebody names it. */
-const WORDS: Record<string, string> = {
+const DEFAULT_NAMES: Record<string, string> = {
   VirtualIP: 'ip',
   SharedDisk: 'disk',
   ReplicatedVolume: 'volume',
@@ -51,45 +51,45 @@ const WORDS: Record<string, string> = {
 
 /** What a group runs, and in which order: drawn, and changed in the drawing. */
 export default function FlowEditor({ cluster: id, group: name }: { cluster: string; group: string }) {
-  const { t, said } = useWords()
+  const { t, localize } = useI18n()
   const cluster = useCluster(id)
-  const rights = useRights(id, name)
+  const permissions = usePermissions(id, name)
   const draft = useDraft(id, name)
   const [faults, setFaults] = useState<Faults>(new Map())
-  const [open, setOpen] = useState('')
+  const [editedName, setEditedName] = useState('')
   const members = [...(cluster?.nodes.values() ?? [])]
-    .filter((one) => one.role !== 'Witness')
-    .map((one) => one.name)
+    .filter((node) => node.role !== 'Witness')
+    .map((node) => node.name)
   const inventories = useInventories(id, members)
   const view = cluster?.groups.get(name)?.view
-  const times = useStartTimes(id, name)
-  const timed = stepsOf(draft).map((one) => ({
-    name: one.metadata.name,
-    after: (one.spec.after ?? []) as string[],
-    took: times.get(one.metadata.name),
-    waits: one.kind === 'Delay',
+  const startDurations = useStartDurations(id, name)
+  const timedSteps = getSteps(draft).map((step) => ({
+    name: step.metadata.name,
+    after: (step.spec.after ?? []) as string[],
+    duration: startDurations.get(step.metadata.name),
+    isDelay: step.kind === 'Delay',
   }))
-  const edited = stepsOf(draft).find((one) => one.metadata.name === open)
-  if (!cluster || draft.before?.length === 0) return <Missing what={name} />
-  const add = (kind: string) => {
+  const edited = getSteps(draft).find((step) => step.metadata.name === editedName)
+  if (!cluster || draft.original?.length === 0) return <NotFound name={name} />
+  const addStep = (kind: string) => {
     const spec = SPECS.get(kind)
-    const fresh = manifest(
+    const newStep = createManifest(
       kind,
-      freeName(`${name}-${WORDS[kind] ?? 'step'}`, draft.items),
-      spec ? begun(spec) : {},
+      findUnusedName(`${name}-${DEFAULT_NAMES[kind] ?? 'step'}`, draft.items),
+      spec ? createInitialValue(spec) : {},
       name,
     )
-    draft.set([...draft.items, fresh])
-    setOpen(fresh.metadata.name)
+    draft.set([...draft.items, newStep])
+    setEditedName(newStep.metadata.name)
   }
-  const put = (next: Manifest) => {
+  const updateStep = (next: Manifest) => {
     if (!edited) return
-    draft.set(renamed(edited, next, draft.items))
-    setOpen(next.metadata.name)
+    draft.set(replaceStep(edited, next, draft.items))
+    setEditedName(next.metadata.name)
   }
   return (
     <div className="stack">
-      <Head
+      <PageHeader
         cluster={cluster}
         title={t('flow.title', { name })}
         actions={
@@ -101,7 +101,7 @@ export default function FlowEditor({ cluster: id, group: name }: { cluster: stri
               onClick={draft.undo}
               aria-label={t('flow.undo')}
             >
-              <Undo size={18} />
+              <IconArrowBackUp size={18} />
             </ActionIcon>
             <ActionIcon
               variant="default"
@@ -110,49 +110,49 @@ export default function FlowEditor({ cluster: id, group: name }: { cluster: stri
               onClick={draft.redo}
               aria-label={t('flow.redo')}
             >
-              <Redo size={18} />
+              <IconArrowForwardUp size={18} />
             </ActionIcon>
             <Menu position="bottom-end">
               <Menu.Target>
-                <Button leftSection={<Add size={18} />}>{t('flow.add')}</Button>
+                <Button leftSection={<IconPlus size={18} />}>{t('flow.add')}</Button>
               </Menu.Target>
               <Menu.Dropdown>
-                {STEPS.map((kind) => {
-                  const Icon = iconOf(kind)
+                {STEP_KINDS.map((kind) => {
+                  const Icon = getKindIcon(kind)
                   return (
-                    <Menu.Item key={kind} leftSection={<Icon size={18} />} onClick={() => add(kind)}>
+                    <Menu.Item key={kind} leftSection={<Icon size={18} />} onClick={() => addStep(kind)}>
                       {t(`kind.${kind}`)}
                     </Menu.Item>
                   )
                 })}
               </Menu.Dropdown>
             </Menu>
-            <Button component={Link} href={toSettings(id, name)} variant="default">
+            <Button component={Link} href={groupSettingsPath(id, name)} variant="default">
               {t('settings.open')}
             </Button>
-            <Button component={Link} href={toGroup(id, name)} variant="default">
+            <Button component={Link} href={groupPath(id, name)} variant="default">
               {t('settings.back')}
             </Button>
           </div>
         }
       />
       <p className="quiet small">{t('flow.hint')}</p>
-      <Longest steps={timed} />
-      {draft.trouble && <Alert color="red">{said(draft.trouble)}</Alert>}
+      <CriticalPathSummary steps={timedSteps} />
+      {draft.error && <Alert color="red">{localize(draft.error)}</Alert>}
       <ReactFlowProvider>
         <Canvas
           draft={draft}
           faults={faults}
-          states={new Map(view?.resources.map((one) => [one.name, one.state]))}
-          times={times}
-          longest={longest(timed).path}
-          open={setOpen}
+          states={new Map(view?.resources.map((resource) => [resource.name, resource.state]))}
+          startDurations={startDurations}
+          criticalPath={findCriticalPath(timedSteps).path}
+          onOpen={setEditedName}
         />
       </ReactFlowProvider>
-      <Review draft={draft} active={view?.active ?? ''} show={setFaults} />
+      <Review draft={draft} active={view?.active ?? ''} onFaults={setFaults} />
       <Drawer
         opened={edited !== undefined}
-        onClose={() => setOpen('')}
+        onClose={() => setEditedName('')}
         position="right"
         size="lg"
         title={edited && `${t(`kind.${edited.kind}`)}: ${edited.metadata.name}`}
@@ -162,22 +162,22 @@ export default function FlowEditor({ cluster: id, group: name }: { cluster: stri
           <div className={`stack ${classes.body}`}>
             <ObjectForm
               {...{ draft, faults, members, inventories }}
-              one={edited}
-              put={put}
-              commands={rights.administrate}
+              manifest={edited}
+              onChange={updateStep}
+              canEditCommands={permissions.administer}
             />
             <div className="row apart">
               <Button
                 color="red"
                 variant="subtle"
                 onClick={() => {
-                  draft.set(withoutStep(edited.metadata.name, draft.items))
-                  setOpen('')
+                  draft.set(removeStep(edited.metadata.name, draft.items))
+                  setEditedName('')
                 }}
               >
                 {t('settings.remove')}
               </Button>
-              <Button onClick={() => setOpen('')}>{t('flow.done')}</Button>
+              <Button onClick={() => setEditedName('')}>{t('flow.done')}</Button>
             </div>
           </div>
         )}
@@ -186,91 +186,95 @@ export default function FlowEditor({ cluster: id, group: name }: { cluster: stri
   )
 }
 
-const stepsOf = (draft: Draft) => draft.items.filter((one) => one.kind !== 'Group' && one.kind !== 'Monitor')
+const getSteps = (draft: Draft) =>
+  draft.items.filter((item) => item.kind !== 'Group' && item.kind !== 'Monitor')
 
 interface CanvasProps {
   draft: Draft
   faults: Faults
   states: ReadonlyMap<string, string>
   /** How long each step took to start. */
-  times: ReadonlyMap<string, number>
+  startDurations: ReadonlyMap<string, number>
   /** The steps for which a start waits longest. */
-  longest: readonly string[]
-  open: (name: string) => void
+  criticalPath: readonly string[]
+  onOpen: (name: string) => void
 }
 
-function Canvas({ draft, faults, states, times, longest, open }: CanvasProps) {
-  const { t } = useWords()
-  const down = useMediaQuery('(max-width: 899px)') ?? false
-  const steps = stepsOf(draft)
-  const places = usePlaces(steps, down)
-  const [arrow, setArrow] = useState('') // the one that Delete takes away
+function Canvas({ draft, faults, states, startDurations, criticalPath, onOpen }: CanvasProps) {
+  const { t } = useI18n()
+  const vertical = useMediaQuery('(max-width: 899px)') ?? false
+  const steps = getSteps(draft)
+  const layout = useFlowLayout(steps, vertical)
+  const [selectedEdge, setSelectedEdge] = useState('') // the one that Delete takes away
   const flow = useReactFlow()
   // biome-ignore lint/correctness/useExhaustiveDependencies: everything is seen again after each arrangement
   useEffect(() => {
     const timer = setTimeout(() => flow.fitView({ maxZoom: 1.1, padding: 0.15, duration: 200 }), 50)
     return () => clearTimeout(timer)
-  }, [places])
+  }, [layout])
   const changed = new Set(draft.changes.map(({ before, after }) => (after ?? before)?.metadata.name))
   const nodes = steps
-    .filter((one) => places.steps.has(one.metadata.name))
-    .map((one): StepNode => {
-      const { name } = one.metadata
+    .filter((step) => layout.steps.has(step.metadata.name))
+    .map((step): StepNode => {
+      const { name } = step.metadata
       return {
         id: name,
         type: 'step',
-        position: places.steps.get(name) ?? { x: 0, y: 0 },
+        position: layout.steps.get(name) ?? { x: 0, y: 0 },
         draggable: false,
         deletable: false,
         data: {
           name,
-          kind: one.kind,
+          kind: step.kind,
           state: states.get(name) ?? '',
-          took: times.get(name),
+          startDuration: startDurations.get(name),
           changed: changed.has(name),
-          wrong: faults.has(keyOf(one)),
-          down,
+          invalid: faults.has(getManifestKey(step)),
+          vertical,
         },
       }
     })
-  const edges = steps.flatMap((one) =>
-    ((one.spec.after ?? []) as string[]).map((before): ArrowEdge => {
-      const id = `${before} ${one.metadata.name}`
-      const at = longest.indexOf(one.metadata.name)
-      const long = at > 0 && longest[at - 1] === before
+  const edges = steps.flatMap((step) =>
+    ((step.spec.after ?? []) as string[]).map((dependency): ArrowEdge => {
+      const id = `${dependency} ${step.metadata.name}`
+      const pathIndex = criticalPath.indexOf(step.metadata.name)
+      const isCritical = pathIndex > 0 && criticalPath[pathIndex - 1] === dependency
       return {
         id,
         type: 'arrow',
-        selected: id === arrow,
-        source: before,
-        target: one.metadata.name,
-        data: { points: places.arrows.get(id) ?? [] },
-        className: long ? classes.longest : undefined,
-        markerEnd: { type: MarkerType.ArrowClosed, color: long ? 'var(--accent)' : undefined },
+        selected: id === selectedEdge,
+        source: dependency,
+        target: step.metadata.name,
+        data: { points: layout.arrows.get(id) ?? [] },
+        className: isCritical ? classes.longest : undefined,
+        markerEnd: { type: MarkerType.ArrowClosed, color: isCritical ? 'var(--accent)' : undefined },
       }
     }),
   )
-  const change = (name: string, arrows: (after: string[]) => string[]) => {
-    const step = steps.find((one) => one.metadata.name === name)
-    if (step) draft.put(withAfter(step, arrows(step.spec.after ?? [])))
+  const updateDependencies = (name: string, update: (after: string[]) => string[]) => {
+    const step = steps.find((candidate) => candidate.metadata.name === name)
+    if (step) draft.put(withAfter(step, update(step.spec.after ?? [])))
   }
   return (
     <section className={classes.canvas} aria-label={t('flow.picture')}>
       <ReactFlow
         nodes={nodes}
         edges={edges}
-        nodeTypes={KINDS}
-        edgeTypes={ARROWS}
-        isValidConnection={({ source, target }) => !closesCircle(source, target, draft.items)}
-        onConnect={({ source, target }) => change(target, (after) => [...new Set([...after, source])])}
-        onEdgesChange={(news) => {
-          for (const one of news) if (one.type === 'select') setArrow(one.selected ? one.id : '')
+        nodeTypes={NODE_TYPES}
+        edgeTypes={EDGE_TYPES}
+        isValidConnection={({ source, target }) => !wouldCreateCycle(source, target, draft.items)}
+        onConnect={({ source, target }) =>
+          updateDependencies(target, (after) => [...new Set([...after, source])])
+        }
+        onEdgesChange={(edgeChanges) => {
+          for (const edgeChange of edgeChanges)
+            if (edgeChange.type === 'select') setSelectedEdge(edgeChange.selected ? edgeChange.id : '')
         }}
-        onEdgesDelete={(gone) => {
-          for (const { source, target } of gone)
-            change(target, (after) => after.filter((one) => one !== source))
+        onEdgesDelete={(deleted) => {
+          for (const { source, target } of deleted)
+            updateDependencies(target, (after) => after.filter((dependency) => dependency !== source))
         }}
-        onNodeClick={(_, node) => open(node.id)}
+        onNodeClick={(_, node) => onOpen(node.id)}
         deleteKeyCode={['Delete', 'Backspace']}
         nodesFocusable={false}
         minZoom={0.3}

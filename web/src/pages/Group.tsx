@@ -1,141 +1,152 @@
 import { Link } from 'wouter'
-import { Acknowledge } from '../components/AcknowledgeButton'
-import { Act } from '../components/ActionMenu'
-import { Drill } from '../components/DrillPanel'
-import { Events, joined } from '../components/EventList'
-import { Shares } from '../components/FarmInstances'
+import { AcknowledgeButton } from '../components/AcknowledgeButton'
+import { ActionMenu } from '../components/ActionMenu'
+import { DrillPanel } from '../components/DrillPanel'
+import { EventList, mergeEvents } from '../components/EventList'
+import { FarmInstances } from '../components/FarmInstances'
 import { Health } from '../components/Health'
-import { Before } from '../components/history/HistoryLinks'
-import { Charts } from '../components/history/MetricCharts'
-import { Monitors } from '../components/MonitorList'
+import { HistoryLinks } from '../components/history/HistoryLinks'
+import { MetricCharts } from '../components/history/MetricCharts'
+import { MonitorList } from '../components/MonitorList'
 import { NodeCard } from '../components/NodeCard'
-import { Missing } from '../components/NotFound'
-import { Head } from '../components/PageHeader'
+import { NotFound } from '../components/NotFound'
+import { PageHeader } from '../components/PageHeader'
 import { Panel } from '../components/Panel'
-import { Protection } from '../components/ProtectionChecklist'
-import { NoMajority } from '../components/QuorumAlert'
-import { Requests } from '../components/RecentOperations'
-import { Flow } from '../components/ResourceFlow'
-import { Planned } from '../components/ScheduledOperations'
-import { Silence } from '../components/SilenceIndicator'
+import { ProtectionChecklist } from '../components/ProtectionChecklist'
+import { QuorumAlert } from '../components/QuorumAlert'
+import { RecentOperations } from '../components/RecentOperations'
+import { ResourceFlow } from '../components/ResourceFlow'
+import { ScheduledOperations } from '../components/ScheduledOperations'
+import { SilenceIndicator } from '../components/SilenceIndicator'
 import type { GroupNews } from '../generated/hasys/manager/v1/manager_pb'
 import type { GroupView } from '../generated/hasys/v1/api_pb'
 import type { Event } from '../generated/hasys/v1/objects_pb'
-import { useReasons } from '../i18n/failoverText'
-import { useWords } from '../i18n/format'
-import { groupOffers } from '../state/actions'
-import { groupCondition, isTrouble, survives } from '../state/health'
-import { usePicture } from '../state/liveStore'
-import { useStored } from '../state/objects'
-import { useRights } from '../state/permissions'
-import { type Cluster, isSilent } from '../state/snapshot'
-import { toFlow, toSettings } from '../state/url'
+import { useFailoverText } from '../i18n/failoverText'
+import { useI18n } from '../i18n/format'
+import { getGroupActions } from '../state/actions'
+import { canFailOver, getGroupCondition, needsAttention } from '../state/health'
+import { useSnapshot } from '../state/liveStore'
+import { useGroupObjects } from '../state/objects'
+import { usePermissions } from '../state/permissions'
+import { type Cluster, isUnreachable } from '../state/snapshot'
+import { flowPath, groupSettingsPath } from '../state/url'
 
 export default function GroupPage({ cluster: id, group: name }: { cluster: string; group: string }) {
-  const picture = usePicture()
-  const cluster = picture.clusters.get(id)
-  const news = cluster?.groups.get(name)
-  if (!picture.time) return null
-  if (!cluster || !news?.view) return <Missing what={name} />
-  return <Shown cluster={cluster} news={news} view={news.view} silent={isSilent(cluster)} />
+  const snapshot = useSnapshot()
+  const cluster = snapshot.clusters.get(id)
+  const details = cluster?.groups.get(name)
+  if (!snapshot.time) return null
+  if (!cluster || !details?.view) return <NotFound name={name} />
+  return (
+    <GroupContent
+      cluster={cluster}
+      details={details}
+      view={details.view}
+      unreachable={isUnreachable(cluster)}
+    />
+  )
 }
 
-interface ShownProps {
+interface GroupContentProps {
   cluster: Cluster
-  news: GroupNews
+  details: GroupNews
   view: GroupView
-  silent: boolean
+  unreachable: boolean
 }
 
-function Shown({ cluster, news, view, silent }: ShownProps) {
-  const { t } = useWords()
-  const rights = useRights(cluster.id, view.name)
-  const stored = useStored(cluster, view, news.version)
-  const known = [...Object.keys(view.nodes), ...Object.keys(view.hindered)]
+function GroupContent({ cluster, details, view, unreachable }: GroupContentProps) {
+  const { t } = useI18n()
+  const permissions = usePermissions(cluster.id, view.name)
+  const stored = useGroupObjects(cluster, view, details.version)
+  const groupNodes = [...Object.keys(view.nodes), ...Object.keys(view.hindered)]
   // Without a majority nobody says whose nodes they are.
-  const others = [...cluster.nodes.values()]
+  const clusterNodes = [...cluster.nodes.values()]
     .filter((node) => node.role !== 'Witness')
     .map((node) => node.name)
-  const names = [...new Set(known.length ? known : others)].sort()
-  const events = joined(
+  const names = [...new Set(groupNodes.length ? groupNodes : clusterNodes)].sort()
+  const events = mergeEvents(
     cluster.events.filter((event) => isAbout(event, view.name)),
     stored?.events,
   )
   return (
-    <div className={`stack ${silent ? 'stale' : ''}`}>
-      <Head
+    <div className={`stack ${unreachable ? 'stale' : ''}`}>
+      <PageHeader
         cluster={cluster}
         title={view.name}
         state={
           <>
-            <Health condition={silent ? 'silent' : groupCondition(view)} />
-            {isTrouble(groupCondition(view)) && !silent && (
-              <Acknowledge
+            <Health condition={unreachable ? 'silent' : getGroupCondition(view)} />
+            {needsAttention(getGroupCondition(view)) && !unreachable && (
+              <AcknowledgeButton
                 cluster={cluster.id}
                 group={view.name}
-                by={news.acknowledged}
-                may={rights.operate}
+                acknowledgement={details.acknowledged}
+                allowed={permissions.operate}
               />
             )}
-            <Silence cluster={cluster.id} group={view.name} may={rights.operate} />
+            <SilenceIndicator cluster={cluster.id} group={view.name} allowed={permissions.operate} />
           </>
         }
         actions={
-          !silent &&
-          cluster.view?.quorum && <Act cluster={cluster} offers={groupOffers(view)} rights={rights} />
+          !unreachable &&
+          cluster.view?.quorum && (
+            <ActionMenu cluster={cluster} actions={getGroupActions(view)} permissions={permissions} />
+          )
         }
       />
-      <NoMajority cluster={cluster} group={view.name} />
-      <Planned cluster={cluster.id} view={view} allowed={rights.operate} />
-      <Sentence news={news} view={view} silent={silent} />
+      <QuorumAlert cluster={cluster} group={view.name} />
+      <ScheduledOperations cluster={cluster.id} view={view} allowed={permissions.operate} />
+      <StatusSummary details={details} view={view} unreachable={unreachable} />
       <div className="tiles">
         {names.map((node) => (
-          <NodeCard key={node} cluster={cluster} name={node} group={news} />
+          <NodeCard key={node} cluster={cluster} name={node} group={details} />
         ))}
       </div>
       {view.seats.length > 0 && (
         <Panel title={t('group.shares')} flush>
-          <Shares seats={view.seats} />
+          <FarmInstances instances={view.seats} />
         </Panel>
       )}
       <Panel
         title={t('group.flow')}
         aside={
-          <Link href={toFlow(cluster.id, view.name)} className="link small">
+          <Link href={flowPath(cluster.id, view.name)} className="link small">
             {t('flow.open')}
           </Link>
         }
       >
-        <Flow view={view} resources={stored?.resources ?? []} events={events} />
+        <ResourceFlow view={view} resources={stored?.resources ?? []} events={events} />
       </Panel>
-      <Charts cluster={cluster.id} group={view.name} active={view.active} />
+      <MetricCharts cluster={cluster.id} group={view.name} active={view.active} />
       <div className="tiles">
         <Panel title={t('group.protection')}>
-          <Protection cluster={cluster} view={view} group={stored?.group} />
+          <ProtectionChecklist cluster={cluster} view={view} group={stored?.group} />
         </Panel>
         <Panel
           title={t('group.monitors')}
           aside={
-            <Link href={toSettings(cluster.id, view.name)} className="link small">
+            <Link href={groupSettingsPath(cluster.id, view.name)} className="link small">
               {t('settings.open')}
             </Link>
           }
           flush
         >
-          <Monitors
+          <MonitorList
             monitors={view.monitors}
-            looks={
-              rights.operate && !silent
+            testTarget={
+              permissions.operate && !unreachable
                 ? { cluster: cluster.id, group: view.name, nodes: Object.keys(view.nodes).sort() }
                 : undefined
             }
           />
         </Panel>
       </div>
-      {!silent && cluster.view?.quorum && <Drill cluster={cluster} view={view} rights={rights} />}
-      <Requests cluster={cluster} group={view.name} silent={silent} />
-      <Panel title={t('group.events')} aside={<Before of={`${cluster.id}/${view.name}`} />} flush>
-        <Events events={events} />
+      {!unreachable && cluster.view?.quorum && (
+        <DrillPanel cluster={cluster} view={view} permissions={permissions} />
+      )}
+      <RecentOperations cluster={cluster} group={view.name} unreachable={unreachable} />
+      <Panel title={t('group.events')} aside={<HistoryLinks groupKey={`${cluster.id}/${view.name}`} />} flush>
+        <EventList events={events} />
       </Panel>
     </div>
   )
@@ -143,34 +154,48 @@ function Shown({ cluster, news, view, silent }: ShownProps) {
 
 /** What happens to a farm on one node is told of `web@n1`. */
 function isAbout(event: Event, group: string): boolean {
-  const { kind = '', group: of = '', name = '' } = event.regarding ?? {}
-  return [of, kind === 'Group' ? name : ''].some((one) => one.split('@')[0] === group)
+  const { kind = '', group: parentGroup = '', name = '' } = event.regarding ?? {}
+  return [parentGroup, kind === 'Group' ? name : ''].some((candidate) => candidate.split('@')[0] === group)
 }
 
 /** The state of the group as somebody would read it aloud. */
-function Sentence({ news, view, silent }: { news: GroupNews; view: GroupView; silent: boolean }) {
-  const { t, said, time } = useWords()
-  const reasons = useReasons()
+function StatusSummary({
+  details,
+  view,
+  unreachable,
+}: {
+  details: GroupNews
+  view: GroupView
+  unreachable: boolean
+}) {
+  const { t, localize, time } = useI18n()
+  const failoverText = useFailoverText()
   // `view.since` is the time of the assignment, which says nothing about when the group stopped.
-  const when = time(news.since ?? (view.active ? view.since : undefined))
-  const serving = view.seats.filter((seat) => view.nodes[seat.node] === 'Active').length
-  const where = view.seats.length
+  const since = time(details.since ?? (view.active ? view.since : undefined))
+  const serving = view.seats.filter((instance) => view.nodes[instance.node] === 'Active').length
+  const locationText = view.seats.length
     ? t('group.serving', { group: view.name, count: serving, all: view.seats.length })
     : view.active
-      ? t('group.runs', { group: view.name, node: view.active, time: when })
-      : when
-        ? t('group.nowhere', { group: view.name, time: when })
+      ? t('group.runs', { group: view.name, node: view.active, time: since })
+      : since
+        ? t('group.nowhere', { group: view.name, time: since })
         : t('offer.runsNot', { group: view.name })
-  const why = view.active && !view.heldBy ? news.cause : view.reason
-  const next = silent ? '' : view.active ? (survives(view) ? reasons.survived(view) : reasons.why(view)) : ''
+  const cause = view.active && !view.heldBy ? details.cause : view.reason
+  const outlook = unreachable
+    ? ''
+    : view.active
+      ? canFailOver(view)
+        ? failoverText.describeFailover(view)
+        : failoverText.describeRisk(view)
+      : ''
   return (
     <p style={{ fontSize: '1.0625rem', maxWidth: '75ch' }} aria-live="polite">
-      {where}
-      {why && ` ${t('group.because', { cause: said(why) })}`}{' '}
-      {next && (
+      {locationText}
+      {cause && ` ${t('group.because', { cause: localize(cause) })}`}{' '}
+      {outlook && (
         <>
           {t('group.ifLost', { node: view.active })}{' '}
-          <b className={survives(view) ? undefined : 'warn'}>{next}.</b>
+          <b className={canFailOver(view) ? undefined : 'warn'}>{outlook}.</b>
         </>
       )}
     </p>

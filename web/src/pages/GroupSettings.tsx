@@ -1,73 +1,77 @@
 import { Alert, Button } from '@mantine/core'
-import Flow from '@tabler/icons-react/icons/IconSitemap'
+import IconSitemap from '@tabler/icons-react/icons/IconSitemap'
 import { useState } from 'react'
 import { Link } from 'wouter'
 import { DeleteGroup } from '../components/DeleteGroup'
-import { Missing } from '../components/NotFound'
-import { Head } from '../components/PageHeader'
+import { NotFound } from '../components/NotFound'
+import { PageHeader } from '../components/PageHeader'
 import { Panel } from '../components/Panel'
-import { History } from '../form/ChangeHistory'
+import { ChangeHistory } from '../form/ChangeHistory'
 import { useDraft } from '../form/draft'
-import { Text } from '../form/ManifestPreview'
+import { ManifestPreview } from '../form/ManifestPreview'
 import { ObjectForm } from '../form/ObjectForm'
 import { type Faults, Review } from '../form/Review'
 import { useInventories } from '../form/suggestions'
-import { useWords } from '../i18n/format'
+import { useI18n } from '../i18n/format'
 import { useCluster } from '../state/liveStore'
-import { useRights } from '../state/permissions'
-import { toFlow, toGroup } from '../state/url'
-import { Monitors } from './settings/MonitorSettings'
+import { usePermissions } from '../state/permissions'
+import { flowPath, groupPath } from '../state/url'
+import { MonitorSettings } from './settings/MonitorSettings'
 import classes from './settings/Settings.module.css'
 
 /** Settings of a group and of what watches it. What it runs has a page of its own. */
-export default function Settings({ cluster: id, group: name }: { cluster: string; group: string }) {
-  const { t, said } = useWords()
+export default function GroupSettings({ cluster: id, group: name }: { cluster: string; group: string }) {
+  const { t, localize } = useI18n()
   const cluster = useCluster(id)
-  const rights = useRights(id, name)
+  const permissions = usePermissions(id, name)
   const draft = useDraft(id, name)
   const [faults, setFaults] = useState<Faults>(new Map())
   const members = [...(cluster?.nodes.values() ?? [])]
-    .filter((one) => one.role !== 'Witness')
-    .map((one) => one.name)
+    .filter((node) => node.role !== 'Witness')
+    .map((node) => node.name)
   const inventories = useInventories(id, members)
-  const group = draft.items.find((one) => one.kind === 'Group')
-  if (!cluster || (draft.before && !group)) return <Missing what={name} />
-  const form = { draft, faults, members, inventories, commands: rights.administrate }
+  const group = draft.items.find((item) => item.kind === 'Group')
+  if (!cluster || (draft.original && !group)) return <NotFound name={name} />
+  const formProps = { draft, faults, members, inventories, canEditCommands: permissions.administer }
   return (
     <div className="stack">
-      <Head
+      <PageHeader
         cluster={cluster}
         title={t('settings.title', { name })}
         actions={
           <div className="row">
             <Button
               component={Link}
-              href={toFlow(id, name)}
+              href={flowPath(id, name)}
               variant="default"
-              leftSection={<Flow size={18} />}
+              leftSection={<IconSitemap size={18} />}
             >
               {t('settings.flow')}
             </Button>
-            <Button component={Link} href={toGroup(id, name)} variant="default">
+            <Button component={Link} href={groupPath(id, name)} variant="default">
               {t('settings.back')}
             </Button>
           </div>
         }
       />
-      {draft.trouble && <Alert color="red">{said(draft.trouble)}</Alert>}
+      {draft.error && <Alert color="red">{localize(draft.error)}</Alert>}
       {group && (
         <div className={classes.columns}>
           <div className="stack">
             <Panel title={t('settings.group')}>
-              <ObjectForm {...form} one={group} put={(next) => draft.put(next)} />
+              <ObjectForm {...formProps} manifest={group} onChange={(next) => draft.put(next)} />
             </Panel>
-            <Monitors form={form} active={cluster.groups.get(name)?.view?.active ?? ''} />
-            <Review draft={draft} active={cluster.groups.get(name)?.view?.active ?? ''} show={setFaults} />
+            <MonitorSettings formProps={formProps} active={cluster.groups.get(name)?.view?.active ?? ''} />
+            <Review
+              draft={draft}
+              active={cluster.groups.get(name)?.view?.active ?? ''}
+              onFaults={setFaults}
+            />
           </div>
           <div className="stack">
-            <Text items={draft.items} />
-            <History draft={draft} />
-            <DeleteGroup cluster={id} name={name} allowed={rights.edit} />
+            <ManifestPreview items={draft.items} />
+            <ChangeHistory draft={draft} />
+            <DeleteGroup cluster={id} name={name} allowed={permissions.edit} />
           </div>
         </div>
       )}

@@ -1,32 +1,32 @@
 // The pages for somebody who is not in yet: login, and a link that opens once.
 import { Alert, Button, Paper, PasswordInput, TextInput, Title } from '@mantine/core'
 import { type FormEvent, type ReactNode, useCallback, useEffect, useState } from 'react'
-import { ROOT } from '../api/basePath'
-import { ask, Refused } from '../api/client'
-import { Mark } from '../components/Logo'
+import { BASE_PATH } from '../api/basePath'
+import { ApiError, rpc } from '../api/client'
+import { Logo } from '../components/Logo'
 import { Door } from '../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../i18n/format'
-import { Language, Theme } from '../layout/Preferences'
-import { useBecome, useVisitor } from '../state/visitor'
+import { useI18n } from '../i18n/format'
+import { LanguageToggle, ThemeToggle } from '../layout/Preferences'
+import { useUpdateVisitor, useVisitor } from '../state/visitor'
 import classes from './Login.module.css'
-import { SignOn } from './SingleSignOn'
+import { SingleSignOnButton } from './SingleSignOn'
 
-const SHORTEST = 8
+const MIN_PASSWORD_LENGTH = 8
 
 export function Login() {
-  const { t } = useWords()
-  const { unused, signOn } = useVisitor()
-  const become = useBecome()
+  const { t } = useI18n()
+  const { unused: hasNoAccounts, signOn } = useVisitor()
+  const updateVisitor = useUpdateVisitor()
   const [name, setName] = useState('')
   const [password, setPassword] = useState('')
   return (
-    <Room
+    <AuthForm
       heading={t('door.login')}
-      act={async () => become(await ask(Door.method.login, { name, password }))}
+      onSubmit={async () => updateVisitor(await rpc(Door.method.login, { name, password }))}
       ready={name !== '' && password !== ''}
-      button={t('door.login')}
-      hint={unused ? t('door.unused') : t('door.forgotten')}
-      other={signOn && !unused && <SignOn title={signOn} />}
+      submitLabel={t('door.login')}
+      hint={hasNoAccounts ? t('door.unused') : t('door.forgotten')}
+      alternative={signOn && !hasNoAccounts && <SingleSignOnButton title={signOn} />}
     >
       <TextInput
         label={t('door.name')}
@@ -42,39 +42,44 @@ export function Login() {
         onChange={(event) => setPassword(event.currentTarget.value)}
         autoComplete="current-password"
       />
-    </Room>
+    </AuthForm>
   )
 }
 
-export function Enter() {
-  const { t } = useWords()
-  const { unused } = useVisitor()
-  const become = useBecome()
+export function SetPassword() {
+  const { t } = useI18n()
+  const { unused: hasNoAccounts } = useVisitor()
+  const updateVisitor = useUpdateVisitor()
   const [name, setName] = useState('')
   const [password, setPassword] = useState('')
-  const [again, setAgain] = useState('')
+  const [repeated, setRepeated] = useState('')
   const token = location.hash.slice(1)
-  const enter = useCallback(
+  const redeemLink = useCallback(
     async (name: string, password: string) => {
-      const visitor = await ask(Door.method.enter, { token, name, password })
-      history.replaceState(null, '', `${ROOT}/`)
-      become(visitor)
+      const visitor = await rpc(Door.method.enter, { token, name, password })
+      history.replaceState(null, '', `${BASE_PATH}/`)
+      updateVisitor(visitor)
     },
-    [token, become],
+    [token, updateVisitor],
   )
   // The link of a demo opens without a password; others refuse that, and stay good.
   useEffect(() => {
-    if (token) enter('', '').catch(() => {})
-  }, [token, enter])
+    if (token) redeemLink('', '').catch(() => {})
+  }, [token, redeemLink])
   return (
-    <Room
-      heading={t(unused ? 'door.welcome' : 'door.choose')}
-      act={() => enter(unused ? name : '', password)}
-      ready={token !== '' && password.length >= SHORTEST && password === again && (!unused || name !== '')}
-      button={t('door.enter')}
-      hint={token ? t(unused ? 'door.firstHint' : 'door.chooseHint') : t('door.noToken')}
+    <AuthForm
+      heading={t(hasNoAccounts ? 'door.welcome' : 'door.choose')}
+      onSubmit={() => redeemLink(hasNoAccounts ? name : '', password)}
+      ready={
+        token !== '' &&
+        password.length >= MIN_PASSWORD_LENGTH &&
+        password === repeated &&
+        (!hasNoAccounts || name !== '')
+      }
+      submitLabel={t('door.enter')}
+      hint={token ? t(hasNoAccounts ? 'door.firstHint' : 'door.chooseHint') : t('door.noToken')}
     >
-      {unused && (
+      {hasNoAccounts && (
         <TextInput
           label={t('door.name')}
           value={name}
@@ -86,72 +91,74 @@ export function Enter() {
       )}
       <PasswordInput
         label={t('door.newPassword')}
-        description={t('door.rule', { count: SHORTEST })}
+        description={t('door.rule', { count: MIN_PASSWORD_LENGTH })}
         value={password}
         onChange={(event) => setPassword(event.currentTarget.value)}
         autoComplete="new-password"
       />
       <PasswordInput
         label={t('door.repeat')}
-        value={again}
-        onChange={(event) => setAgain(event.currentTarget.value)}
-        error={again && again !== password && !password.startsWith(again) ? t('door.differs') : undefined}
+        value={repeated}
+        onChange={(event) => setRepeated(event.currentTarget.value)}
+        error={
+          repeated && repeated !== password && !password.startsWith(repeated) ? t('door.differs') : undefined
+        }
         autoComplete="new-password"
       />
-    </Room>
+    </AuthForm>
   )
 }
 
-interface RoomProps {
+interface AuthFormProps {
   heading: string
   children: ReactNode
-  button: string
+  submitLabel: string
   hint: string
   ready: boolean
   /** Another way in. */
-  other?: ReactNode
-  act: () => Promise<void>
+  alternative?: ReactNode
+  onSubmit: () => Promise<void>
 }
 
-function Room({ heading, children, button, hint, ready, other, act }: RoomProps) {
-  const { said } = useWords()
-  const [trouble, setTrouble] = useState('')
+function AuthForm({ heading, children, submitLabel, hint, ready, alternative, onSubmit }: AuthFormProps) {
+  const { localize } = useI18n()
+  const [errorMessage, setErrorMessage] = useState('')
   const [busy, setBusy] = useState(false)
   const submit = async (event: FormEvent) => {
     event.preventDefault()
     setBusy(true)
-    setTrouble('')
+    setErrorMessage('')
     try {
-      await act()
+      await onSubmit()
     } catch (error) {
-      setTrouble(error instanceof Refused ? error.message : String(error))
+      setErrorMessage(error instanceof ApiError ? error.message : String(error))
       setBusy(false)
     }
   }
   return (
     <main className={classes.room}>
       <div className={classes.choices}>
-        <Language />
-        <Theme />
+        <LanguageToggle />
+        <ThemeToggle />
       </div>
       <Paper component="form" className={classes.card} onSubmit={submit} withBorder>
         <div className="row">
-          <Mark size={34} />
+          <Logo size={34} />
           <span className={classes.name}>hasys</span>
         </div>
         <Title order={1} size="h3">
           {heading}
         </Title>
-        {trouble && (
+        {errorMessage && (
           <Alert color="red" role="alert">
-            {said(trouble)}
+            {localize(errorMessage)}
           </Alert>
         )}
         {children}
         <Button type="submit" size="md" loading={busy} disabled={!ready}>
-          {button}
+          {submitLabel}
         </Button>
-        {other}
+        {alternative}
         <p className="quiet small">{hint}</p>
       </Paper>
     </main>

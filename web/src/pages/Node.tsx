@@ -1,82 +1,98 @@
 import { Link } from 'wouter'
-import { Act } from '../components/ActionMenu'
-import { OnANode } from '../components/AdminCommands'
-import { Events, joined } from '../components/EventList'
-import { Charts } from '../components/history/MetricCharts'
-import { Networks } from '../components/InterfaceList'
+import { ActionMenu } from '../components/ActionMenu'
+import { AdminCommands } from '../components/AdminCommands'
+import { EventList, mergeEvents } from '../components/EventList'
+import { MetricCharts } from '../components/history/MetricCharts'
+import { InterfaceList } from '../components/InterfaceList'
 import { NodeHealth } from '../components/NodeHealth'
-import { Missing } from '../components/NotFound'
-import { Head } from '../components/PageHeader'
-import { Facts, Panel } from '../components/Panel'
-import { Role } from '../components/RoleBadge'
+import { NotFound } from '../components/NotFound'
+import { PageHeader } from '../components/PageHeader'
+import { Panel, PropertyList } from '../components/Panel'
+import { RoleBadge } from '../components/RoleBadge'
 import type { NodeView } from '../generated/hasys/v1/api_pb'
-import { useWords } from '../i18n/format'
-import { nodeOffers } from '../state/actions'
-import { usePicture } from '../state/liveStore'
-import { useRights } from '../state/permissions'
-import { type Cluster, isSilent } from '../state/snapshot'
-import { toGroup } from '../state/url'
+import { useI18n } from '../i18n/format'
+import { getNodeActions } from '../state/actions'
+import { useSnapshot } from '../state/liveStore'
+import { usePermissions } from '../state/permissions'
+import { type Cluster, isUnreachable } from '../state/snapshot'
+import { groupPath } from '../state/url'
 import classes from './Node.module.css'
 
 export default function NodePage({ cluster: id, node: name }: { cluster: string; node: string }) {
-  const picture = usePicture()
-  const cluster = picture.clusters.get(id)
+  const snapshot = useSnapshot()
+  const cluster = snapshot.clusters.get(id)
   const node = cluster?.nodes.get(name)
-  if (!picture.time) return null
-  if (!cluster || !node) return <Missing what={name} />
-  return <Shown cluster={cluster} node={node} silent={isSilent(cluster)} />
+  if (!snapshot.time) return null
+  if (!cluster || !node) return <NotFound name={name} />
+  return <NodeContent cluster={cluster} node={node} unreachable={isUnreachable(cluster)} />
 }
 
-function Shown({ cluster, node, silent }: { cluster: Cluster; node: NodeView; silent: boolean }) {
-  const { t, said } = useWords()
-  const rights = useRights(cluster.id)
+function NodeContent({
+  cluster,
+  node,
+  unreachable,
+}: {
+  cluster: Cluster
+  node: NodeView
+  unreachable: boolean
+}) {
+  const { t, localize } = useI18n()
+  const permissions = usePermissions(cluster.id)
   const groups = [...cluster.groups.values()].flatMap(({ view }) =>
     view && node.name in view.nodes ? [view] : [],
   )
-  const runs = groups.filter((view) => view.active === node.name).map((view) => view.name)
-  const events = joined(
+  const activeGroups = groups.filter((view) => view.active === node.name).map((view) => view.name)
+  const events = mergeEvents(
     cluster.events.filter((event) => event.node === node.name || event.regarding?.name === node.name),
   )
-  const text = [node.message, node.guard?.message].filter(Boolean).map((one) => said(one ?? ''))
+  const warnings = [node.message, node.guard?.message]
+    .filter(Boolean)
+    .map((message) => localize(message ?? ''))
   return (
-    <div className={`stack ${silent ? 'stale' : ''}`}>
-      <Head
+    <div className={`stack ${unreachable ? 'stale' : ''}`}>
+      <PageHeader
         cluster={cluster}
         title={node.name}
-        state={<NodeHealth node={node} silent={silent} />}
+        state={<NodeHealth node={node} unreachable={unreachable} />}
         actions={
-          !silent &&
-          cluster.view?.quorum && <Act cluster={cluster} offers={nodeOffers(node)} rights={rights} />
+          !unreachable &&
+          cluster.view?.quorum && (
+            <ActionMenu cluster={cluster} actions={getNodeActions(node)} permissions={permissions} />
+          )
         }
       />
       <p style={{ fontSize: '1.0625rem', maxWidth: '75ch' }}>
         {node.role === 'Witness'
           ? t('node.witness', { node: node.name })
-          : runs.length
-            ? t('node.runs', { node: node.name, count: runs.length, groups: runs.sort().join(', ') })
+          : activeGroups.length
+            ? t('node.runs', {
+                node: node.name,
+                count: activeGroups.length,
+                groups: activeGroups.sort().join(', '),
+              })
             : t('node.idle', { node: node.name })}{' '}
-        {text.length > 0 && <b className="warn">{text.join('; ')}</b>}
+        {warnings.length > 0 && <b className="warn">{warnings.join('; ')}</b>}
       </p>
-      <Charts cluster={cluster.id} node={node.name} />
+      <MetricCharts cluster={cluster.id} node={node.name} />
       <div className="tiles">
         {node.role !== 'Witness' && (
           <Panel title={t('node.groups')}>
             <ul className={classes.groups}>
               {groups.map((view) => (
                 <li key={view.name}>
-                  <Link href={toGroup(cluster.id, view.name)} className="name">
+                  <Link href={groupPath(cluster.id, view.name)} className="name">
                     {view.name}
                   </Link>
-                  <Role role={view.nodes[node.name] ?? ''} />
+                  <RoleBadge role={view.nodes[node.name] ?? ''} />
                 </li>
               ))}
             </ul>
           </Panel>
         )}
-        <Protection node={node} />
-        <Machine node={node} />
-        <Own node={node} />
-        <OnANode
+        <ProtectionPanel node={node} />
+        <MachinePanel node={node} />
+        <ProcessesPanel node={node} />
+        <AdminCommands
           commands={{
             log: `hasys logs ${node.name} -f`,
             run: `hasys run ${node.name} -- df -h`,
@@ -86,20 +102,20 @@ function Shown({ cluster, node, silent }: { cluster: Cluster; node: NodeView; si
         />
       </div>
       <Panel title={t('group.events')} flush>
-        <Events events={events} />
+        <EventList events={events} />
       </Panel>
     </div>
   )
 }
 
-function Protection({ node }: { node: NodeView }) {
-  const { t, said } = useWords()
+function ProtectionPanel({ node }: { node: NodeView }) {
+  const { t, localize } = useI18n()
   if (node.role === 'Witness') return null
   const watchdog = node.guard?.watchdog
   return (
     <Panel title={t('node.protection')}>
-      <Facts
-        of={[
+      <PropertyList
+        items={[
           [
             t('node.lease'),
             node.lease?.valid ? t('node.valid') : <b className="warn">{t('node.noLease')}</b>,
@@ -109,22 +125,22 @@ function Protection({ node }: { node: NodeView }) {
             node.guard?.armed ? t('node.armed') : <b className="warn">{t('node.unarmed')}</b>,
           ],
           [t('node.watchdog'), watchdog && watchdog !== 'none' ? watchdog : t('node.noWatchdog')],
-          [t('node.networks'), <Networks key="networks" node={node} />],
-          [t('node.says'), said(node.guard?.message ?? '')],
+          [t('node.networks'), <InterfaceList key="networks" node={node} />],
+          [t('node.says'), localize(node.guard?.message ?? '')],
         ]}
       />
     </Panel>
   )
 }
 
-function Machine({ node }: { node: NodeView }) {
-  const { t, said, number, bytes, duration } = useWords()
+function MachinePanel({ node }: { node: NodeView }) {
+  const { t, localize, number, bytes, duration } = useI18n()
   const host = node.figures?.host
   return (
     <Panel title={t('node.machine')}>
-      <Facts
-        of={[
-          [t('nodes.role'), said(node.role)],
+      <PropertyList
+        items={[
+          [t('nodes.role'), localize(node.role)],
           [t('node.model'), host?.model],
           [t('node.system'), [host?.os, host?.kernel].filter(Boolean).join(', ')],
           [t('node.processor'), host?.processor && `${host.processors} × ${host.processor}`],
@@ -139,14 +155,14 @@ function Machine({ node }: { node: NodeView }) {
   )
 }
 
-function Own({ node }: { node: NodeView }) {
-  const { t, bytes, duration } = useWords()
-  const own = node.figures?.own ?? []
-  if (!own.length) return null
+function ProcessesPanel({ node }: { node: NodeView }) {
+  const { t, bytes, duration } = useI18n()
+  const processes = node.figures?.own ?? []
+  if (!processes.length) return null
   return (
     <Panel title={t('node.own')}>
-      <Facts
-        of={own.map((process) => [
+      <PropertyList
+        items={processes.map((process) => [
           process.role,
           process.pid ? (
             [

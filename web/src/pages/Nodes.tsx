@@ -3,14 +3,14 @@ import { useMemo } from 'react'
 import { Link } from 'wouter'
 import { Counters } from '../components/Counters'
 import { NodeHealth } from '../components/NodeHealth'
-import { Load } from '../components/NodeLoad'
+import { NodeLoad } from '../components/NodeLoad'
 import { type Column, Table } from '../components/Table'
 import type { NodeView } from '../generated/hasys/v1/api_pb'
-import { useWords } from '../i18n/format'
-import { CONDITIONS, type Condition, nodeCondition, worseFirst } from '../state/health'
-import { usePicture } from '../state/liveStore'
-import { type Cluster, isSilent, type Picture } from '../state/snapshot'
-import { toNode, useAddress } from '../state/url'
+import { useI18n } from '../i18n/format'
+import { CONDITIONS, type Condition, compareConditions, getNodeCondition } from '../state/health'
+import { useSnapshot } from '../state/liveStore'
+import { type Cluster, isUnreachable, type Snapshot } from '../state/snapshot'
+import { nodePath, useUrlParam } from '../state/url'
 
 interface Row {
   cluster: Cluster
@@ -19,10 +19,10 @@ interface Row {
   active: string[]
 }
 
-function rowsOf(picture: Picture): Row[] {
+function buildRows(snapshot: Snapshot): Row[] {
   const rows: Row[] = []
-  for (const cluster of picture.clusters.values()) {
-    const silent = isSilent(cluster)
+  for (const cluster of snapshot.clusters.values()) {
+    const unreachable = isUnreachable(cluster)
     const active = new Map<string, string[]>()
     for (const [name, { view }] of cluster.groups)
       if (view?.active) active.set(view.active, [...(active.get(view.active) ?? []), name])
@@ -30,13 +30,13 @@ function rowsOf(picture: Picture): Row[] {
       rows.push({
         cluster,
         node,
-        condition: silent ? 'silent' : nodeCondition(node),
+        condition: unreachable ? 'silent' : getNodeCondition(node),
         active: (active.get(node.name) ?? []).sort(),
       })
   }
   return rows.sort(
     (a, b) =>
-      worseFirst(a.condition, b.condition) ||
+      compareConditions(a.condition, b.condition) ||
       a.cluster.name.localeCompare(b.cluster.name) ||
       a.node.name.localeCompare(b.node.name),
   )
@@ -44,10 +44,10 @@ function rowsOf(picture: Picture): Row[] {
 
 /** Every node of every cluster, witnesses included. */
 export default function Nodes() {
-  const { t } = useWords()
-  const picture = usePicture()
-  const [state, setState] = useAddress('state')
-  const rows = useMemo(() => rowsOf(picture), [picture])
+  const { t } = useI18n()
+  const snapshot = useSnapshot()
+  const [state, setState] = useUrlParam('state')
+  const rows = useMemo(() => buildRows(snapshot), [snapshot])
   const columns = useColumns()
   return (
     <div className="stack">
@@ -56,39 +56,39 @@ export default function Nodes() {
       </Title>
       <Counters
         label={t('overview.filter')}
-        all={rows.length}
-        counts={CONDITIONS.map((one) => ({
-          key: one,
-          count: rows.filter((row) => row.condition === one).length,
-          condition: one,
-          text: t(`nodes.${one}`),
+        total={rows.length}
+        counts={CONDITIONS.map((condition) => ({
+          key: condition,
+          count: rows.filter((row) => row.condition === condition).length,
+          condition,
+          text: t(`nodes.${condition}`),
         }))}
-        chosen={state}
-        choose={setState}
+        selected={state}
+        onSelect={setState}
       />
       <Table
         label={t('menu.nodes')}
         rows={rows.filter((row) => !state || row.condition === state)}
         columns={columns}
-        keyOf={(row) => `${row.cluster.id}/${row.node.name}`}
-        to={(row) => toNode(row.cluster.id, row.node.name)}
-        old={(row) => row.condition === 'silent'}
-        empty={picture.time ? t('nodes.none') : t('frame.loading')}
+        getRowKey={(row) => `${row.cluster.id}/${row.node.name}`}
+        getRowHref={(row) => nodePath(row.cluster.id, row.node.name)}
+        isRowStale={(row) => row.condition === 'silent'}
+        empty={snapshot.time ? t('nodes.none') : t('frame.loading')}
       />
     </div>
   )
 }
 
 function useColumns(): Column<Row>[] {
-  const { t, said } = useWords()
+  const { t, localize } = useI18n()
   return useMemo(
     () => [
       {
         id: 'node',
         header: t('word.node'),
-        value: (row) => row.node.name,
+        sortValue: (row) => row.node.name,
         cell: (row) => (
-          <Link href={toNode(row.cluster.id, row.node.name)} className="name">
+          <Link href={nodePath(row.cluster.id, row.node.name)} className="name">
             {row.node.name}
           </Link>
         ),
@@ -96,62 +96,62 @@ function useColumns(): Column<Row>[] {
       {
         id: 'cluster',
         header: t('word.cluster'),
-        value: (row) => row.cluster.name,
+        sortValue: (row) => row.cluster.name,
         cell: (row) => <span className="quiet">{row.cluster.name}</span>,
       },
       {
         id: 'state',
         header: t('word.state'),
         width: 150,
-        value: (row) => CONDITIONS.indexOf(row.condition),
-        cell: (row) => <NodeHealth node={row.node} silent={row.condition === 'silent'} />,
+        sortValue: (row) => CONDITIONS.indexOf(row.condition),
+        cell: (row) => <NodeHealth node={row.node} unreachable={row.condition === 'silent'} />,
       },
       {
         id: 'role',
         header: t('nodes.role'),
         width: 100,
-        from: 900,
-        value: (row) => row.node.role,
-        cell: (row) => said(row.node.role),
+        minViewport: 900,
+        sortValue: (row) => row.node.role,
+        cell: (row) => localize(row.node.role),
       },
       {
         id: 'runs',
         header: t('nodes.runs'),
         width: '22%',
-        from: 600,
-        value: (row) => row.active.length,
+        minViewport: 600,
+        sortValue: (row) => row.active.length,
         cell: (row) => <span title={row.active.join(', ')}>{row.active.join(', ')}</span>,
       },
       {
         id: 'message',
         header: t('nodes.message'),
         width: '20%',
-        from: 1400,
-        value: (row) => troubles(row.node),
-        cell: (row) => <span className="warn">{said(troubles(row.node))}</span>,
+        minViewport: 1400,
+        sortValue: (row) => describeFaults(row.node),
+        cell: (row) => <span className="warn">{localize(describeFaults(row.node))}</span>,
       },
       {
         id: 'cpu',
         header: t('word.cpu'),
         width: 112,
-        from: 1200,
-        value: (row) => row.node.figures?.cpu ?? -1,
-        cell: (row) => <Load cluster={row.cluster.id} node={row.node.name} of="cpu" />,
+        minViewport: 1200,
+        sortValue: (row) => row.node.figures?.cpu ?? -1,
+        cell: (row) => <NodeLoad cluster={row.cluster.id} node={row.node.name} metric="cpu" />,
       },
       {
         id: 'memory',
         header: t('word.memory'),
         width: 112,
-        from: 1200,
-        value: (row) => row.node.figures?.memory ?? -1,
-        cell: (row) => <Load cluster={row.cluster.id} node={row.node.name} of="memory" />,
+        minViewport: 1200,
+        sortValue: (row) => row.node.figures?.memory ?? -1,
+        cell: (row) => <NodeLoad cluster={row.cluster.id} node={row.node.name} metric="memory" />,
       },
     ],
-    [t, said],
+    [t, localize],
   )
 }
 
-function troubles(node: NodeView): string {
+function describeFaults(node: NodeView): string {
   return [node.message, ...Object.entries(node.networks).map(([name, fault]) => `${name}: ${fault}`)]
     .filter(Boolean)
     .join('; ')

@@ -1,37 +1,37 @@
 import { Alert, Loader, Title } from '@mantine/core'
 import { useQuery } from '@tanstack/react-query'
-import { ask } from '../api/client'
-import { Notifications as Service } from '../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../i18n/format'
+import { rpc } from '../api/client'
+import { Notifications as NotificationsService } from '../generated/hasys/manager/v1/manager_pb'
+import { useI18n } from '../i18n/format'
 import { useVisitor } from '../state/visitor'
 import { Contacts } from './notifications/Contacts'
 import { Deliveries } from './notifications/Deliveries'
 import { Rules } from './notifications/Rules'
 import { Silences } from './notifications/Silences'
-import { SETTINGS } from './notifications/useSave'
+import { SETTINGS_KEY } from './notifications/useSave'
 
 /** Who is told of what. Silences are for everybody who operates a group, the rest for administrators. */
 export default function Notifications() {
-  const { t } = useWords()
+  const { t } = useI18n()
   const { administrator } = useVisitor()
   return (
     <div className="stack">
       <Title order={1} size="h3">
         {t('menu.notifications')}
       </Title>
-      {administrator ? <Settings /> : <Silences />}
+      {administrator ? <NotificationSettings /> : <Silences />}
     </div>
   )
 }
 
-function Settings() {
-  const { t, said } = useWords()
+function NotificationSettings() {
+  const { t, localize } = useI18n()
   const { data, error } = useQuery({
-    queryKey: SETTINGS,
-    queryFn: () => ask(Service.method.get, {}),
+    queryKey: SETTINGS_KEY,
+    queryFn: () => rpc(NotificationsService.method.get, {}),
     refetchInterval: 10_000,
   })
-  if (!data) return error ? <Alert color="red">{said(error.message)}</Alert> : <Loader m="auto" />
+  if (!data) return error ? <Alert color="red">{localize(error.message)}</Alert> : <Loader m="auto" />
   return (
     <>
       {data.contacts.length === 0 && <Alert color="yellow">{t('notifications.nobody')}</Alert>}

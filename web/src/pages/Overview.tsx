@@ -1,52 +1,58 @@
 import { TextInput, Title } from '@mantine/core'
 import { useDebouncedCallback, useMediaQuery } from '@mantine/hooks'
-import Magnifier from '@tabler/icons-react/icons/IconSearch'
-import Person from '@tabler/icons-react/icons/IconUserCheck'
+import IconSearch from '@tabler/icons-react/icons/IconSearch'
+import IconUserCheck from '@tabler/icons-react/icons/IconUserCheck'
 import { useMemo, useState } from 'react'
 import { Link } from 'wouter'
 import { AddCluster } from '../components/AddCluster'
-import { BusinessGroups } from '../components/BusinessGroupSelect'
+import { BusinessGroupSelect } from '../components/BusinessGroupSelect'
 import { Counters } from '../components/Counters'
 import { Health } from '../components/Health'
-import { Load } from '../components/NodeLoad'
+import { NodeLoad } from '../components/NodeLoad'
 import { type Column, Table } from '../components/Table'
 import type { Acknowledgement } from '../generated/hasys/manager/v1/manager_pb'
-import { useReasons } from '../i18n/failoverText'
-import { useWords } from '../i18n/format'
-import { isIn } from '../state/businessGroups'
-import { CONDITIONS, type Condition, type GroupRow, groupRows, survives } from '../state/health'
-import { usePicture } from '../state/liveStore'
-import { toGroup, toNode, useAddress } from '../state/url'
+import { useFailoverText } from '../i18n/failoverText'
+import { useI18n } from '../i18n/format'
+import { isInBusinessGroup } from '../state/businessGroups'
+import { CONDITIONS, type Condition, canFailOver, type GroupRow, getGroupRows } from '../state/health'
+import { useSnapshot } from '../state/liveStore'
+import { groupPath, nodePath, useUrlParam } from '../state/url'
 import { useVisitor } from '../state/visitor'
 
 /** Is everything well, and would the next failure be survived? One line per group, worst first. */
 export default function Overview() {
-  const { t } = useWords()
-  const picture = usePicture()
-  const [state, setState] = useAddress('state')
-  const [words, setWords] = useAddress('find')
-  const [folder, setFolder] = useAddress('business')
-  const all = useMemo(() => groupRows(picture), [picture])
-  const rows = useMemo(() => all.filter((row) => isIn(row, folder)), [all, folder])
-  const counts = useMemo(() => counted(rows), [rows])
-  const shown = useMemo(() => rows.filter((row) => fits(row, state) && has(row, words)), [rows, state, words])
+  const { t } = useI18n()
+  const snapshot = useSnapshot()
+  const [state, setState] = useUrlParam('state')
+  const [query, setQuery] = useUrlParam('find')
+  const [businessGroup, setBusinessGroup] = useUrlParam('business')
+  const allRows = useMemo(() => getGroupRows(snapshot), [snapshot])
+  const rows = useMemo(
+    () => allRows.filter((row) => isInBusinessGroup(row, businessGroup)),
+    [allRows, businessGroup],
+  )
+  const counts = useMemo(() => countRows(rows), [rows])
+  const visible = useMemo(
+    () => rows.filter((row) => matchesState(row, state) && matchesQuery(row, query)),
+    [rows, state, query],
+  )
   const narrow = useMediaQuery('(max-width: 1199px)', false, { getInitialValueInEffect: false })
-  const many = picture.clusters.size > 1
-  const business = all.some((row) => row.business)
-  const columns = useColumns(many, business, narrow)
+  const hasManyClusters = snapshot.clusters.size > 1
+  const hasBusinessGroups = allRows.some((row) => row.businessGroup)
+  const columns = useColumns(hasManyClusters, hasBusinessGroups, narrow)
   return (
     <div className="stack">
-      <Headline counts={counts} begun={picture.time > 0} />
+      <Headline counts={counts} loaded={snapshot.time > 0} />
       <div className="row wrap apart">
         <Counters
           label={t('overview.filter')}
-          all={rows.length}
+          total={rows.length}
           counts={[
-            ...CONDITIONS.map((one) => ({
-              key: one,
-              count: counts[one],
-              condition: one,
-              text: t(`condition.${one}`),
+            ...CONDITIONS.map((condition) => ({
+              key: condition,
+              count: counts[condition],
+              condition,
+              text: t(`condition.${condition}`),
             })),
             {
               key: 'cared',
@@ -56,36 +62,36 @@ export default function Overview() {
             },
             { key: 'paused', count: counts.paused, condition: 'alone' as const, text: t('overview.paused') },
           ]}
-          chosen={state}
-          choose={setState}
+          selected={state}
+          onSelect={setState}
         />
         <div className="row wrap">
-          <BusinessGroups rows={all} chosen={folder} choose={setFolder} />
-          <Find words={words} setWords={setWords} />
+          <BusinessGroupSelect rows={allRows} selected={businessGroup} onSelect={setBusinessGroup} />
+          <SearchInput query={query} onChange={setQuery} />
         </div>
       </div>
       <Table
         label={t('menu.overview')}
-        rows={shown}
+        rows={visible}
         columns={columns}
-        keyOf={(row) => row.key}
-        to={(row) => toGroup(row.cluster.id, row.name)}
-        old={(row) => row.condition === 'silent'}
-        height={narrow ? 52 : 40}
-        empty={<Empty rows={all.length} />}
+        getRowKey={(row) => row.key}
+        getRowHref={(row) => groupPath(row.cluster.id, row.name)}
+        isRowStale={(row) => row.condition === 'silent'}
+        rowHeight={narrow ? 52 : 40}
+        empty={<EmptyState totalRows={allRows.length} />}
       />
     </div>
   )
 }
 
 /** What to do next where there is nothing to see. `rows`: groups that there are, whatever the filter. */
-function Empty({ rows }: { rows: number }) {
-  const { t } = useWords()
+function EmptyState({ totalRows }: { totalRows: number }) {
+  const { t } = useI18n()
   const { administrator } = useVisitor()
-  const picture = usePicture()
-  if (rows) return t('overview.nothing')
-  if (!picture.time) return t('frame.loading')
-  if (picture.clusters.size) return t('overview.none')
+  const snapshot = useSnapshot()
+  if (totalRows) return t('overview.nothing')
+  if (!snapshot.time) return t('frame.loading')
+  if (snapshot.clusters.size) return t('overview.none')
   return (
     <div className="stack" style={{ alignItems: 'center' }}>
       {t(administrator ? 'overview.first' : 'clusters.none')}
@@ -96,48 +102,52 @@ function Empty({ rows }: { rows: number }) {
 
 type Counts = Record<Condition | 'paused' | 'cared', number>
 
-function counted(rows: GroupRow[]): Counts {
-  const made = { ...Object.fromEntries(CONDITIONS.map((one) => [one, 0])), paused: 0, cared: 0 } as Counts
+function countRows(rows: GroupRow[]): Counts {
+  const counts = {
+    ...Object.fromEntries(CONDITIONS.map((condition) => [condition, 0])),
+    paused: 0,
+    cared: 0,
+  } as Counts
   for (const row of rows) {
-    made[row.cared ? 'cared' : row.condition] += 1
-    if (row.view.paused) made.paused += 1
+    counts[row.acknowledged ? 'cared' : row.condition] += 1
+    if (row.view.paused) counts.paused += 1
   }
-  return made
+  return counts
 }
 
-function fits(row: GroupRow, state: string): boolean {
-  if (state === 'cared' || row.cared) return !state || (state === 'cared' && row.cared)
+function matchesState(row: GroupRow, state: string): boolean {
+  if (state === 'cared' || row.acknowledged) return !state || (state === 'cared' && row.acknowledged)
   return !state || row.condition === state || (state === 'paused' && row.view.paused)
 }
 
-function has(row: GroupRow, words: string): boolean {
-  if (!words) return true
-  const line = [row.name, row.cluster.name, row.business, row.view.active, ...row.news.addresses]
+function matchesQuery(row: GroupRow, query: string): boolean {
+  if (!query) return true
+  const text = [row.name, row.cluster.name, row.businessGroup, row.view.active, ...row.details.addresses]
     .join(' ')
     .toLowerCase()
-  return words
+  return query
     .toLowerCase()
     .split(/\s+/)
-    .every((word) => line.includes(word))
+    .every((term) => text.includes(term))
 }
 
 /** Sentences of the headline: the counters below it have the rest. */
-const TOLD = 2
+const MAX_HEADLINE_SENTENCES = 2
 
 /** The answer to the one question, as a sentence. */
-function Headline({ counts, begun }: { counts: Counts; begun: boolean }) {
-  const { t } = useWords()
-  const trouble = (['failed', 'alone', 'degraded', 'silent', 'moving'] as const).filter(
-    (one) => counts[one] > 0,
+function Headline({ counts, loaded }: { counts: Counts; loaded: boolean }) {
+  const { t } = useI18n()
+  const problems = (['failed', 'alone', 'degraded', 'silent', 'moving'] as const).filter(
+    (condition) => counts[condition] > 0,
   )
-  const total = CONDITIONS.reduce((sum, one) => sum + counts[one], counts.cared)
+  const total = CONDITIONS.reduce((sum, condition) => sum + counts[condition], counts.cared)
   const text =
-    !begun || !total
+    !loaded || !total
       ? t('menu.overview')
-      : trouble.length
-        ? trouble
-            .slice(0, TOLD)
-            .map((one) => t(`overview.${one}`, { count: counts[one] }))
+      : problems.length
+        ? problems
+            .slice(0, MAX_HEADLINE_SENTENCES)
+            .map((condition) => t(`overview.${condition}`, { count: counts[condition] }))
             .join(' ')
         : counts.cared
           ? t('overview.cared', { count: counts.cared })
@@ -149,63 +159,68 @@ function Headline({ counts, begun }: { counts: Counts; begun: boolean }) {
   )
 }
 
-function Find({ words, setWords }: { words: string; setWords: (words: string) => void }) {
-  const { t } = useWords()
-  const [typed, setTyped] = useState(words)
-  const later = useDebouncedCallback(setWords, 150)
+function SearchInput({ query, onChange }: { query: string; onChange: (query: string) => void }) {
+  const { t } = useI18n()
+  const [text, setText] = useState(query)
+  const debouncedChange = useDebouncedCallback(onChange, 150)
   return (
     <TextInput
       type="search"
-      leftSection={<Magnifier size={16} />}
+      leftSection={<IconSearch size={16} />}
       placeholder={t('overview.find')}
       aria-label={t('overview.find')}
-      value={typed}
+      value={text}
       onChange={(event) => {
-        setTyped(event.currentTarget.value)
-        later(event.currentTarget.value)
+        setText(event.currentTarget.value)
+        debouncedChange(event.currentTarget.value)
       }}
       w={{ base: '100%', xs: 260 }}
     />
   )
 }
 
-function useColumns(many: boolean, business: boolean, narrow: boolean): Column<GroupRow>[] {
-  const { t, time } = useWords()
-  const reasons = useReasons()
+function useColumns(
+  hasManyClusters: boolean,
+  hasBusinessGroups: boolean,
+  narrow: boolean,
+): Column<GroupRow>[] {
+  const { t, time } = useI18n()
+  const failoverText = useFailoverText()
   return useMemo(() => {
-    const places = (row: GroupRow) => [row.business, many && row.cluster.name].filter(Boolean).join(' · ')
+    const getLocation = (row: GroupRow) =>
+      [row.businessGroup, hasManyClusters && row.cluster.name].filter(Boolean).join(' · ')
     const columns: (Column<GroupRow> | false)[] = [
       {
         id: 'group',
         header: t('word.group'),
         width: narrow ? '28%' : '15%',
-        value: (row) => row.name,
+        sortValue: (row) => row.name,
         cell: (row) => (
           <>
-            <Link href={toGroup(row.cluster.id, row.name)} className="name">
+            <Link href={groupPath(row.cluster.id, row.name)} className="name">
               {row.name}
             </Link>
-            <div className="quiet small narrow one-line">{places(row)}</div>
+            <div className="quiet small narrow one-line">{getLocation(row)}</div>
           </>
         ),
       },
-      (many || business) && {
+      (hasManyClusters || hasBusinessGroups) && {
         id: 'place',
-        header: t(business ? 'overview.businessCluster' : 'word.cluster'),
+        header: t(hasBusinessGroups ? 'overview.businessCluster' : 'word.cluster'),
         width: 150,
-        from: 1200,
-        value: places,
-        cell: (row) => <span className="quiet">{places(row)}</span>,
+        minViewport: 1200,
+        sortValue: getLocation,
+        cell: (row) => <span className="quiet">{getLocation(row)}</span>,
       },
       {
         id: 'state',
         header: t('word.state'),
         width: 150,
-        value: (row) => CONDITIONS.indexOf(row.condition),
+        sortValue: (row) => CONDITIONS.indexOf(row.condition),
         cell: (row) => (
           <span className="row" style={{ gap: 4 }}>
             <Health condition={row.condition} />
-            {row.cared && <Cared by={row.news.acknowledged} />}
+            {row.acknowledged && <AcknowledgedIcon acknowledgement={row.details.acknowledged} />}
           </span>
         ),
       },
@@ -213,13 +228,13 @@ function useColumns(many: boolean, business: boolean, narrow: boolean): Column<G
         id: 'node',
         header: t('overview.runsOn'),
         width: narrow ? 84 : 176,
-        value: (row) => row.view.active,
+        sortValue: (row) => row.view.active,
         cell: (row) =>
           row.view.active ? (
             <>
-              <Link href={toNode(row.cluster.id, row.view.active)}>{row.view.active}</Link>{' '}
+              <Link href={nodePath(row.cluster.id, row.view.active)}>{row.view.active}</Link>{' '}
               <span className="quiet small wide">
-                {t('overview.since', { time: time(row.news.since ?? row.view.since) })}
+                {t('overview.since', { time: time(row.details.since ?? row.view.since) })}
               </span>
             </>
           ) : (
@@ -229,50 +244,58 @@ function useColumns(many: boolean, business: boolean, narrow: boolean): Column<G
       {
         id: 'next',
         header: t('overview.next'),
-        from: 600,
-        value: (row) => (survives(row.view) ? 0 : 1),
+        minViewport: 600,
+        sortValue: (row) => (canFailOver(row.view) ? 0 : 1),
         cell: (row) => (
-          <Next row={row} text={survives(row.view) ? reasons.survived(row.view) : reasons.why(row.view)} />
+          <FailoverOutlook
+            row={row}
+            text={
+              canFailOver(row.view)
+                ? failoverText.describeFailover(row.view)
+                : failoverText.describeRisk(row.view)
+            }
+          />
         ),
       },
       {
         id: 'address',
         header: t('word.address'),
         width: 110,
-        from: 1200,
-        value: (row) => row.news.addresses.join(' '),
-        cell: (row) => row.news.addresses.join(', '),
+        minViewport: 1200,
+        sortValue: (row) => row.details.addresses.join(' '),
+        cell: (row) => row.details.addresses.join(', '),
       },
       {
         id: 'cpu',
         header: t('word.cpu'),
         width: 112,
-        from: 1400,
-        cell: (row) => row.view.active && <Load cluster={row.cluster.id} node={row.view.active} of="cpu" />,
+        minViewport: 1400,
+        cell: (row) =>
+          row.view.active && <NodeLoad cluster={row.cluster.id} node={row.view.active} metric="cpu" />,
       },
     ]
-    return columns.filter((one) => one !== false)
-  }, [many, business, narrow, t, time, reasons])
+    return columns.filter((column) => column !== false)
+  }, [hasManyClusters, hasBusinessGroups, narrow, t, time, failoverText])
 }
 
 /** Who takes care of what is wrong. */
-function Cared({ by }: { by?: Acknowledgement }) {
-  const { t } = useWords()
-  const text = t('acknowledge.by', { name: by?.person })
+function AcknowledgedIcon({ acknowledgement }: { acknowledgement?: Acknowledgement }) {
+  const { t } = useI18n()
+  const text = t('acknowledge.by', { name: acknowledgement?.person })
   return (
-    <span title={by?.word ? `${text}: ${by.word}` : text}>
-      <Person size={16} role="img" aria-label={text} />
+    <span title={acknowledgement?.word ? `${text}: ${acknowledgement.word}` : text}>
+      <IconUserCheck size={16} role="img" aria-label={text} />
     </span>
   )
 }
 
 /** Would the loss of its node be survived? */
-function Next({ row, text }: { row: GroupRow; text: string }) {
-  const { t } = useWords()
+function FailoverOutlook({ row, text }: { row: GroupRow; text: string }) {
+  const { t } = useI18n()
   if (row.condition === 'silent') return <span className="quiet">{t('overview.unknown')}</span>
-  const calm = survives(row.view) || row.condition === 'stopped'
+  const isExpected = canFailOver(row.view) || row.condition === 'stopped'
   return (
-    <span title={text} className={calm ? undefined : 'warn'}>
+    <span title={text} className={isExpected ? undefined : 'warn'}>
       {text}
     </span>
   )

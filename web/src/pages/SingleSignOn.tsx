@@ -2,65 +2,65 @@
 import { Alert, Button, Center, Loader } from '@mantine/core'
 import { useMutation } from '@tanstack/react-query'
 import { useEffect } from 'react'
-import { ROOT } from '../api/basePath'
-import { ask } from '../api/client'
+import { BASE_PATH } from '../api/basePath'
+import { rpc } from '../api/client'
 import { Door } from '../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../i18n/format'
-import { SIGNED } from '../state/url'
-import { useBecome } from '../state/visitor'
+import { useI18n } from '../i18n/format'
+import { SSO_CALLBACK_PATH } from '../state/url'
+import { useUpdateVisitor } from '../state/visitor'
 
-const KEPT = 'hasys-sign-on'
+const STATE_STORAGE_KEY = 'hasys-sign-on'
 
-export function SignOn({ title }: { title: string }) {
-  const { t, said } = useWords()
-  const go = useMutation({
-    mutationFn: () => ask(Door.method.signOn, { back: location.origin + SIGNED }),
+export function SingleSignOnButton({ title }: { title: string }) {
+  const { t, localize } = useI18n()
+  const redirect = useMutation({
+    mutationFn: () => rpc(Door.method.signOn, { back: location.origin + SSO_CALLBACK_PATH }),
     onSuccess: ({ url, state }) => {
-      sessionStorage.setItem(KEPT, state)
+      sessionStorage.setItem(STATE_STORAGE_KEY, state)
       location.assign(url)
     },
   })
   return (
     <>
-      {go.error && (
+      {redirect.error && (
         <Alert color="red" role="alert">
-          {said(go.error.message)}
+          {localize(redirect.error.message)}
         </Alert>
       )}
-      <Button variant="default" size="md" loading={go.isPending} onClick={() => go.mutate()}>
+      <Button variant="default" size="md" loading={redirect.isPending} onClick={() => redirect.mutate()}>
         {t('door.signOn', { title })}
       </Button>
     </>
   )
 }
 
-let asked: ReturnType<typeof signed> | undefined
+let pendingLogin: ReturnType<typeof exchangeCode> | undefined
 
 /** The code is worth one login: asked for once, however often the page is drawn. */
-function signed() {
-  const words = new URLSearchParams(location.search)
-  const word = (name: string) => words.get(name) ?? ''
-  const kept = sessionStorage.getItem(KEPT) ?? ''
-  sessionStorage.removeItem(KEPT)
-  return ask(Door.method.signed, {
-    state: word('state'),
-    kept,
-    code: word('code'),
-    error: word('error_description') || word('error'),
+function exchangeCode() {
+  const params = new URLSearchParams(location.search)
+  const getParam = (name: string) => params.get(name) ?? ''
+  const storedState = sessionStorage.getItem(STATE_STORAGE_KEY) ?? ''
+  sessionStorage.removeItem(STATE_STORAGE_KEY)
+  return rpc(Door.method.signed, {
+    state: getParam('state'),
+    kept: storedState,
+    code: getParam('code'),
+    error: getParam('error_description') || getParam('error'),
   })
 }
 
-export function SignedOn() {
-  const { t, said } = useWords()
-  const become = useBecome()
+export function SingleSignOnCallback() {
+  const { t, localize } = useI18n()
+  const updateVisitor = useUpdateVisitor()
   const { mutate, error } = useMutation({
     mutationFn: () => {
-      asked ??= signed()
-      return asked
+      pendingLogin ??= exchangeCode()
+      return pendingLogin
     },
     onSuccess: (visitor) => {
-      history.replaceState(null, '', `${ROOT}/`)
-      become(visitor)
+      history.replaceState(null, '', `${BASE_PATH}/`)
+      updateVisitor(visitor)
     },
   })
   useEffect(() => mutate(), [mutate])
@@ -69,9 +69,9 @@ export function SignedOn() {
       {error ? (
         <div className="stack" style={{ alignItems: 'center', maxWidth: 480 }}>
           <Alert color="red" role="alert">
-            {said(error.message)}
+            {localize(error.message)}
           </Alert>
-          <Button component="a" href={`${ROOT}/`}>
+          <Button component="a" href={`${BASE_PATH}/`}>
             {t('door.login')}
           </Button>
         </div>

@@ -1,31 +1,31 @@
 import { Alert, Button, Checkbox, Modal, TextInput, Title } from '@mantine/core'
-import Plus from '@tabler/icons-react/icons/IconPlus'
+import IconPlus from '@tabler/icons-react/icons/IconPlus'
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
-import { ROOT } from '../api/basePath'
-import { ask } from '../api/client'
-import { Command } from '../components/CodeBlock'
+import { BASE_PATH } from '../api/basePath'
+import { rpc } from '../api/client'
+import { CodeBlock } from '../components/CodeBlock'
 import { Panel } from '../components/Panel'
-import { type Person, People as Service } from '../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../i18n/format'
-import { useSaving } from './notifications/useSave'
-import { Log } from './users/AuditLog'
-import { LOG, PEOPLE } from './users/queryKeys'
-import { PersonLine } from './users/UserRow'
+import { People as PeopleService, type Person } from '../generated/hasys/manager/v1/manager_pb'
+import { useI18n } from '../i18n/format'
+import { useSave } from './notifications/useSave'
+import { AuditLog } from './users/AuditLog'
+import { AUDIT_LOG_KEY, USERS_KEY } from './users/queryKeys'
+import { UserRow } from './users/UserRow'
 
 /** Who has an account here, what each may do in the clusters, and who changed that. For administrators. */
-export default function People() {
-  const { t, said } = useWords()
-  const people = useQuery({
-    queryKey: PEOPLE,
-    queryFn: () => ask(Service.method.list, {}),
+export default function Users() {
+  const { t, localize } = useI18n()
+  const users = useQuery({
+    queryKey: USERS_KEY,
+    queryFn: () => rpc(PeopleService.method.list, {}),
     refetchInterval: 10_000,
   })
   const [adding, setAdding] = useState(false)
-  const [invited, setInvited] = useState<Invitation>()
+  const [invitation, setInvitation] = useState<Invitation>()
   const invite = async (name: string) => {
-    const { path, ends } = await ask(Service.method.invite, { name })
-    setInvited({ name, link: location.origin + ROOT + path, ends })
+    const { path, ends } = await rpc(PeopleService.method.invite, { name })
+    setInvitation({ name, link: location.origin + BASE_PATH + path, ends })
   }
   return (
     <div className="stack" style={{ maxWidth: 1000 }}>
@@ -33,42 +33,42 @@ export default function People() {
         <Title order={1} size="h3">
           {t('menu.people')}
         </Title>
-        <Button leftSection={<Plus size={18} />} onClick={() => setAdding(true)}>
+        <Button leftSection={<IconPlus size={18} />} onClick={() => setAdding(true)}>
           {t('people.add')}
         </Button>
       </div>
-      {people.error && <Alert color="red">{said(people.error.message)}</Alert>}
-      {people.data?.trouble && <Alert color="red">{said(people.data.trouble)}</Alert>}
+      {users.error && <Alert color="red">{localize(users.error.message)}</Alert>}
+      {users.data?.trouble && <Alert color="red">{localize(users.data.trouble)}</Alert>}
       <Panel title={t('people.accounts')}>
         <ul>
-          {people.data?.people.map((person) => (
-            <PersonLine key={person.name} person={person} invite={() => invite(person.name)} />
+          {users.data?.people.map((user) => (
+            <UserRow key={user.name} user={user} onInvite={() => invite(user.name)} />
           ))}
         </ul>
       </Panel>
-      <Log />
+      <AuditLog />
       <Modal
         opened={adding}
         onClose={() => setAdding(false)}
         title={t('people.add')}
         closeButtonProps={{ 'aria-label': t('offer.close') }}
       >
-        <Adding
-          known={people.data?.people ?? []}
-          done={async (name) => {
+        <AddUserForm
+          existingUsers={users.data?.people ?? []}
+          onAdded={async (name) => {
             await invite(name)
             setAdding(false)
           }}
         />
       </Modal>
       <Modal
-        opened={invited !== undefined}
-        onClose={() => setInvited(undefined)}
-        title={t('people.linkFor', { name: invited?.name })}
+        opened={invitation !== undefined}
+        onClose={() => setInvitation(undefined)}
+        title={t('people.linkFor', { name: invitation?.name })}
         closeButtonProps={{ 'aria-label': t('offer.close') }}
         size="lg"
       >
-        {invited && <Invited of={invited} />}
+        {invitation && <InvitationLink invitation={invitation} />}
       </Modal>
     </div>
   )
@@ -77,35 +77,47 @@ export default function People() {
 interface Invitation {
   name: string
   link: string
-  ends: Parameters<ReturnType<typeof useWords>['fullTime']>[0]
+  ends: Parameters<ReturnType<typeof useI18n>['fullTime']>[0]
 }
 
-function Invited({ of }: { of: Invitation }) {
-  const { t, fullTime } = useWords()
-  return <Command about={t('people.linkHint', { name: of.name, time: fullTime(of.ends) })} text={of.link} />
+function InvitationLink({ invitation }: { invitation: Invitation }) {
+  const { t, fullTime } = useI18n()
+  return (
+    <CodeBlock
+      description={t('people.linkHint', { name: invitation.name, time: fullTime(invitation.ends) })}
+      text={invitation.link}
+    />
+  )
 }
 
-function Adding({ known, done }: { known: Person[]; done: (name: string) => Promise<void> }) {
-  const { t, said } = useWords()
-  const [typed, setTyped] = useState('')
+function AddUserForm({
+  existingUsers,
+  onAdded,
+}: {
+  existingUsers: Person[]
+  onAdded: (name: string) => Promise<void>
+}) {
+  const { t, localize } = useI18n()
+  const [input, setInput] = useState('')
   const [administrator, setAdministrator] = useState(false)
-  const { run, busy, trouble } = useSaving(PEOPLE, LOG)
-  const name = typed.trim().normalize('NFC')
-  const there = known.some((one) => one.name === name)
+  const { run, busy, errorMessage } = useSave(USERS_KEY, AUDIT_LOG_KEY)
+  const name = input.trim().normalize('NFC')
+  const exists = existingUsers.some((user) => user.name === name)
   return (
     <form
       className="stack"
       onSubmit={async (event) => {
         event.preventDefault()
-        if (await run(() => ask(Service.method.put, { name, administrator }))) await run(() => done(name))
+        if (await run(() => rpc(PeopleService.method.put, { name, administrator })))
+          await run(() => onAdded(name))
       }}
     >
       <TextInput
         label={t('door.name')}
         description={t('people.nameHint')}
-        value={typed}
-        onChange={(event) => setTyped(event.currentTarget.value)}
-        error={there && t('people.there', { name })}
+        value={input}
+        onChange={(event) => setInput(event.currentTarget.value)}
+        error={exists && t('people.there', { name })}
         autoComplete="off"
         autoCapitalize="none"
         data-autofocus
@@ -116,12 +128,12 @@ function Adding({ known, done }: { known: Person[]; done: (name: string) => Prom
         checked={administrator}
         onChange={(event) => setAdministrator(event.currentTarget.checked)}
       />
-      {trouble && (
+      {errorMessage && (
         <Alert color="red" role="alert">
-          {said(trouble)}
+          {localize(errorMessage)}
         </Alert>
       )}
-      <Button type="submit" loading={busy} disabled={!name || there} style={{ alignSelf: 'flex-end' }}>
+      <Button type="submit" loading={busy} disabled={!name || exists} style={{ alignSelf: 'flex-end' }}>
         {t('people.add')}
       </Button>
     </form>

@@ -1,19 +1,18 @@
 // Every page behind the door: its address, and its place in the menu. See web/README.md.
-import type { IconLayoutDashboard } from '@tabler/icons-react'
-import Moves from '@tabler/icons-react/icons/IconArrowsExchange'
-import Bell from '@tabler/icons-react/icons/IconBell'
-import Calendar from '@tabler/icons-react/icons/IconCalendarStats'
-import Plus from '@tabler/icons-react/icons/IconCirclePlus'
-import History from '@tabler/icons-react/icons/IconHistory'
-import Dashboard from '@tabler/icons-react/icons/IconLayoutDashboard'
-import Tiles from '@tabler/icons-react/icons/IconLayoutGrid'
-import Server from '@tabler/icons-react/icons/IconServer2'
-import Topology from '@tabler/icons-react/icons/IconTopologyStar3'
-import Users from '@tabler/icons-react/icons/IconUsers'
-import { type AnyPage, late, soon } from './lazyPage'
+import IconArrowsExchange from '@tabler/icons-react/icons/IconArrowsExchange'
+import IconBell from '@tabler/icons-react/icons/IconBell'
+import IconCalendarStats from '@tabler/icons-react/icons/IconCalendarStats'
+import IconCirclePlus from '@tabler/icons-react/icons/IconCirclePlus'
+import IconHistory from '@tabler/icons-react/icons/IconHistory'
+import IconLayoutDashboard from '@tabler/icons-react/icons/IconLayoutDashboard'
+import IconLayoutGrid from '@tabler/icons-react/icons/IconLayoutGrid'
+import IconServer2 from '@tabler/icons-react/icons/IconServer2'
+import IconTopologyStar3 from '@tabler/icons-react/icons/IconTopologyStar3'
+import IconUsers from '@tabler/icons-react/icons/IconUsers'
+import { type AnyPage, lazyPage, prefetchedPage } from './lazyPage'
 import OverviewPage from './Overview'
 
-export interface Page {
+export interface PageRoute {
   /** Parts with a colon are given to the page as properties: /clusters/:cluster */
   path: string
   page: AnyPage
@@ -21,34 +20,55 @@ export interface Page {
   menu?: string
   icon?: typeof IconLayoutDashboard
   /** For administrators of the manager alone. */
-  administrator?: boolean
+  adminOnly?: boolean
 }
 
 /** Those that tell how things are now come at once, or as soon as the first picture is drawn. */
-export const PAGES: Page[] = [
-  { path: '/', page: OverviewPage, menu: 'overview', icon: Dashboard },
-  { path: '/clusters', page: soon(() => import('./Clusters')), menu: 'clusters', icon: Topology },
-  { path: '/nodes', page: soon(() => import('./Nodes')), menu: 'nodes', icon: Server },
-  { path: '/side', page: late(() => import('./Wallboard')), menu: 'side', icon: Tiles },
-  { path: '/events', page: late(() => import('./Events')), menu: 'events', icon: History },
-  { path: '/moves', page: late(() => import('./Moves')), menu: 'moves', icon: Moves },
-  { path: '/availability', page: late(() => import('./Availability')), menu: 'availability', icon: Calendar },
-  { path: '/clusters/:cluster', page: soon(() => import('./Cluster')) },
-  { path: '/clusters/:cluster/groups/:group', page: soon(() => import('./Group')) },
-  { path: '/clusters/:cluster/nodes/:node', page: soon(() => import('./Node')) },
-  { path: '/clusters/:cluster/settings', page: late(() => import('./ClusterSettings')) },
-  { path: '/account', page: late(() => import('./Account')) },
-  { path: '/clusters/:cluster/groups/:group/flow', page: late(() => import('./FlowEditor')) },
-  { path: '/clusters/:cluster/groups/:group/settings', page: late(() => import('./GroupSettings')) },
-  { path: '/new', page: late(() => import('./NewService')), menu: 'new', icon: Plus },
-  { path: '/notifications', page: late(() => import('./Notifications')), menu: 'notifications', icon: Bell },
-  { path: '/people', page: late(() => import('./Users')), menu: 'people', icon: Users, administrator: true },
+export const PAGES: PageRoute[] = [
+  { path: '/', page: OverviewPage, menu: 'overview', icon: IconLayoutDashboard },
+  {
+    path: '/clusters',
+    page: prefetchedPage(() => import('./Clusters')),
+    menu: 'clusters',
+    icon: IconTopologyStar3,
+  },
+  { path: '/nodes', page: prefetchedPage(() => import('./Nodes')), menu: 'nodes', icon: IconServer2 },
+  { path: '/side', page: lazyPage(() => import('./Wallboard')), menu: 'side', icon: IconLayoutGrid },
+  { path: '/events', page: lazyPage(() => import('./Events')), menu: 'events', icon: IconHistory },
+  { path: '/moves', page: lazyPage(() => import('./Moves')), menu: 'moves', icon: IconArrowsExchange },
+  {
+    path: '/availability',
+    page: lazyPage(() => import('./Availability')),
+    menu: 'availability',
+    icon: IconCalendarStats,
+  },
+  { path: '/clusters/:cluster', page: prefetchedPage(() => import('./Cluster')) },
+  { path: '/clusters/:cluster/groups/:group', page: prefetchedPage(() => import('./Group')) },
+  { path: '/clusters/:cluster/nodes/:node', page: prefetchedPage(() => import('./Node')) },
+  { path: '/clusters/:cluster/settings', page: lazyPage(() => import('./ClusterSettings')) },
+  { path: '/account', page: lazyPage(() => import('./Account')) },
+  { path: '/clusters/:cluster/groups/:group/flow', page: lazyPage(() => import('./FlowEditor')) },
+  { path: '/clusters/:cluster/groups/:group/settings', page: lazyPage(() => import('./GroupSettings')) },
+  { path: '/new', page: lazyPage(() => import('./NewService')), menu: 'new', icon: IconCirclePlus },
+  {
+    path: '/notifications',
+    page: lazyPage(() => import('./Notifications')),
+    menu: 'notifications',
+    icon: IconBell,
+  },
+  {
+    path: '/people',
+    page: lazyPage(() => import('./Users')),
+    menu: 'people',
+    icon: IconUsers,
+    adminOnly: true,
+  },
 ]
 
 /** Loads the page of an address, so that it is there when the frame is drawn. */
 export async function loadPage(path: string): Promise<void> {
-  const fits = (one: Page) => new RegExp(`^${one.path.replace(/:\w+/g, '[^/]+')}$`).test(path)
-  await PAGES.find(fits)
+  const matchesPath = (route: PageRoute) => new RegExp(`^${route.path.replace(/:\w+/g, '[^/]+')}$`).test(path)
+  await PAGES.find(matchesPath)
     ?.page.load?.()
     .catch(() => {}) // whoever sees the page is told why
 }

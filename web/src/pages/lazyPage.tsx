@@ -2,34 +2,34 @@ import { type ComponentType, lazy, useState } from 'react'
 
 // biome-ignore lint/suspicious/noExplicitAny: each page names the parts of its own address
 export type AnyPage = ComponentType<any> & { load?: () => Promise<unknown> }
-type Load = () => Promise<{ default: AnyPage }>
+type PageImport = () => Promise<{ default: AnyPage }>
 
-const near: (() => Promise<unknown>)[] = []
+const prefetchQueue: (() => Promise<unknown>)[] = []
 
 /** A page whose file comes when somebody opens it. */
-export function late(load: Load): AnyPage {
-  let there: AnyPage | undefined
-  const waited = lazy(load)
+export function lazyPage(load: PageImport): AnyPage {
+  let loaded: AnyPage | undefined
+  const suspending = lazy(load)
   // biome-ignore lint/correctness/noComponentHookFactories: once for each page, while the list of pages is made
-  function Late(parts: object) {
-    const [Page] = useState(() => there ?? waited)
-    return <Page {...parts} />
+  function LazyPage(props: object) {
+    const [Page] = useState(() => loaded ?? suspending)
+    return <Page {...props} />
   }
-  Late.load = () =>
-    load().then((file) => {
-      there = file.default
+  LazyPage.load = () =>
+    load().then((module) => {
+      loaded = module.default
     })
-  return Late
+  return LazyPage
 }
 
 /** One whose file comes as soon as the first picture is drawn: nobody waits for it, also when the manager is gone by then. */
-export function soon(load: Load): AnyPage {
-  const page = late(load)
-  if (page.load) near.push(page.load)
+export function prefetchedPage(load: PageImport): AnyPage {
+  const page = lazyPage(load)
+  if (page.load) prefetchQueue.push(page.load)
   return page
 }
 
 /** Loads them all, one after the other. */
-export async function loadSoon() {
-  for (const load of near) await load().catch(() => {}) // whoever opens the page is told why
+export async function prefetchPages() {
+  for (const load of prefetchQueue) await load().catch(() => {}) // whoever opens the page is told why
 }

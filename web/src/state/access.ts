@@ -4,7 +4,7 @@ import type { Standing } from '../generated/hasys/manager/v1/manager_pb'
 export const ROLES = ['Viewer', 'Operator', 'Editor', 'Administrator'] as const
 export type Role = (typeof ROLES)[number]
 
-export interface Alike {
+export interface AccessSummary {
   /** In all groups; empty: none. */
   role: string
   /** More than that, in these groups. */
@@ -13,29 +13,29 @@ export interface Alike {
 }
 
 /** Clusters where somebody may do the same, together: he has one line for them, however many there are. */
-export function alike(standings: readonly Standing[]): Alike[] {
-  const made = new Map<string, Alike>()
-  for (const one of standings) {
-    const groups = Object.entries(one.groups).sort()
-    const key = JSON.stringify([one.role, groups, one.access !== ''])
-    const known = made.get(key)
-    if (known) known.clusters.push(one)
-    else made.set(key, { role: one.role, groups, clusters: [one] })
+export function summarizeAccess(entries: readonly Standing[]): AccessSummary[] {
+  const summaries = new Map<string, AccessSummary>()
+  for (const entry of entries) {
+    const groups = Object.entries(entry.groups).sort()
+    const key = JSON.stringify([entry.role, groups, entry.access !== ''])
+    const summary = summaries.get(key)
+    if (summary) summary.clusters.push(entry)
+    else summaries.set(key, { role: entry.role, groups, clusters: [entry] })
   }
-  return [...made.values()]
+  return [...summaries.values()]
 }
 
 /** What an administrator of the cluster types on a node. The names are free text: neither YAML nor the shell reads them. */
-export function giving(
-  who: { person: string } | { directoryGroup: string },
-  access: string,
+export function buildGrantCommand(
+  subject: { person: string } | { directoryGroup: string },
+  objectName: string,
   role: Role,
 ): string {
-  const [field, name] = Object.entries(who)[0] as [string, string]
+  const [field, name] = Object.entries(subject)[0] as [string, string]
   return `hasys apply - <<'END'
 apiVersion: hasys/v1
 kind: Access
-metadata: {name: ${access}}
+metadata: {name: ${objectName}}
 spec: {${field}: ${JSON.stringify(name)}, role: ${role}}
 END`
 }

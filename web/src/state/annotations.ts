@@ -2,109 +2,121 @@
 import { durationMs, timestampMs } from '@bufbuild/protobuf/wkt'
 import type { CourseResponse, Interruption, Move } from '../generated/hasys/manager/v1/manager_pb'
 import type { Condition } from './health'
-import { toEvents } from './url'
+import { eventsPath } from './url'
 
 /** Milliseconds since 1970, here and below. */
-export interface Span {
+export interface TimeSpan {
   readonly from: number
   readonly until: number
 }
 
-export interface Outage extends Span {
+export interface Outage extends TimeSpan {
   readonly condition: Condition
 }
 
 /** Something that a click leads to. */
-export interface Mark {
+export interface ChartMarker {
   readonly at: number
   readonly condition: Condition
   /** A text of `moves`, or `outage`. */
   readonly kind: string
   /** Whom it concerns: a group, or a node. */
-  readonly of: string
-  readonly way: string
+  readonly subject: string
+  readonly route: string
   readonly cause: string
   readonly href: string
 }
 
-export interface Stay extends Span {
+export interface Placement extends TimeSpan {
   readonly node: string
 }
 
-const SHORTEST = 600_000
-const BEFORE = 10_000
+const MIN_SPAN_MS = 600_000
+const MARGIN_BEFORE_MS = 10_000
 /** What belongs to a move follows within a minute. */
-const AFTER = 90_000
-const FAILED = ['GroupFailed', 'GroupBlocked']
+const MARGIN_AFTER_MS = 90_000
+const FAILURE_REASONS = ['GroupFailed', 'GroupBlocked']
 
-const begin = (one: Move | Interruption) => (one.begin ? timestampMs(one.begin) : 0)
+const getStartTime = (entry: Move | Interruption) => (entry.begin ? timestampMs(entry.begin) : 0)
 
 /** Without the beginning of which nothing is known, unless that would leave too little to see. */
-export function spanOf(course: CourseResponse): Span {
-  const begin = course.from ? timestampMs(course.from) : 0
-  const step = course.step ? durationMs(course.step) : 0
-  const until = begin + step * (course.nodes[0]?.cpu.length ?? 0)
-  const known = course.nodes.map((one) => one.cpu.findIndex((value) => !Number.isNaN(value)))
-  const first = Math.min(...known.filter((index) => index >= 0))
-  if (!Number.isFinite(first)) return { from: begin, until }
-  return { from: Math.max(begin, Math.min(begin + first * step, until - SHORTEST)), until }
+export function getChartSpan(history: CourseResponse): TimeSpan {
+  const start = history.from ? timestampMs(history.from) : 0
+  const step = history.step ? durationMs(history.step) : 0
+  const until = start + step * (history.nodes[0]?.cpu.length ?? 0)
+  const firstIndexes = history.nodes.map((node) => node.cpu.findIndex((value) => !Number.isNaN(value)))
+  const first = Math.min(...firstIndexes.filter((index) => index >= 0))
+  if (!Number.isFinite(first)) return { from: start, until }
+  return { from: Math.max(start, Math.min(start + first * step, until - MIN_SPAN_MS)), until }
 }
 
-export function outagesOf(course: CourseResponse): Outage[] {
-  return course.interruptions.map((one) => ({
-    from: begin(one),
-    until: begin(one) + (one.lasted ? durationMs(one.lasted) : 0),
-    condition: one.planned ? 'moving' : 'failed',
+export function getOutages(history: CourseResponse): Outage[] {
+  return history.interruptions.map((interruption) => ({
+    from: getStartTime(interruption),
+    until: getStartTime(interruption) + (interruption.lasted ? durationMs(interruption.lasted) : 0),
+    condition: interruption.planned ? 'moving' : 'failed',
   }))
 }
 
 /** Moves, and what interrupted a service without one; oldest first. `of`: the group or node that is looked at. */
-export function marksOf(course: CourseResponse, cluster: string, of: string): Mark[] {
-  const moves = course.moves.map((move): Mark => {
-    const at = begin(move)
-    const failed = FAILED.includes(move.ended)
+export function getMarkers(history: CourseResponse, cluster: string, subject: string): ChartMarker[] {
+  const moves = history.moves.map((move): ChartMarker => {
+    const at = getStartTime(move)
+    const failed = FAILURE_REASONS.includes(move.ended)
     const key = `${cluster}/${move.group}/${move.epoch}`
     return {
       at,
       condition: failed ? 'failed' : move.kind === 'failover' || move.kind === 'restart' ? 'alone' : 'moving',
       kind: move.kind,
-      of: move.group,
-      way: move.source && move.source !== move.target ? `${move.source} → ${move.target}` : move.target,
+      subject: move.group,
+      route: move.source && move.source !== move.target ? `${move.source} → ${move.target}` : move.target,
       cause: move.cause,
-      href: toEvents(`group:${cluster}/${move.group}`, at - BEFORE, at + AFTER, key),
+      href: eventsPath(`group:${cluster}/${move.group}`, at - MARGIN_BEFORE_MS, at + MARGIN_AFTER_MS, key),
     }
   })
-  const field = course.moves.some((move) => move.group === of) || !course.nodes.some((one) => one.node === of)
-  const others = course.interruptions
-    .filter((one) => !moves.some((move) => move.of === of && Math.abs(move.at - begin(one)) < BEFORE))
-    .map((one): Mark => {
-      const at = begin(one)
+  const isGroup =
+    history.moves.some((move) => move.group === subject) ||
+    !history.nodes.some((node) => node.node === subject)
+  const outages = history.interruptions
+    .filter(
+      (interruption) =>
+        !moves.some(
+          (move) =>
+            move.subject === subject && Math.abs(move.at - getStartTime(interruption)) < MARGIN_BEFORE_MS,
+        ),
+    )
+    .map((interruption): ChartMarker => {
+      const at = getStartTime(interruption)
       return {
         at,
-        condition: one.planned ? 'moving' : 'failed',
+        condition: interruption.planned ? 'moving' : 'failed',
         kind: 'outage',
-        of,
-        way: '',
-        cause: one.cause,
-        href: toEvents(field ? `group:${cluster}/${of}` : `node:${of}`, at - BEFORE, at + AFTER),
+        subject,
+        route: '',
+        cause: interruption.cause,
+        href: eventsPath(
+          isGroup ? `group:${cluster}/${subject}` : `node:${subject}`,
+          at - MARGIN_BEFORE_MS,
+          at + MARGIN_AFTER_MS,
+        ),
       }
     })
-  return [...moves, ...others].sort((a, b) => a.at - b.at)
+  return [...moves, ...outages].sort((a, b) => a.at - b.at)
 }
 
 /** Where a group ran, in the order of time. `now`: where it runs; empty: nowhere. */
-export function staysOf(course: CourseResponse, now: string): Stay[] {
-  const { from, until } = spanOf(course)
-  const moves = [...course.moves].sort((a, b) => begin(a) - begin(b))
-  const made: Stay[] = []
-  let node = moves[0] ? moves[0].source : now
+export function getPlacements(history: CourseResponse, activeNode: string): Placement[] {
+  const { from, until } = getChartSpan(history)
+  const moves = [...history.moves].sort((a, b) => getStartTime(a) - getStartTime(b))
+  const placements: Placement[] = []
+  let node = moves[0] ? moves[0].source : activeNode
   let since = from
   for (const move of moves) {
-    const at = begin(move)
-    if (node && node !== move.target) made.push({ node, from: since, until: at })
+    const at = getStartTime(move)
+    if (node && node !== move.target) placements.push({ node, from: since, until: at })
     if (node !== move.target) since = at
     node = move.target
   }
-  if (node) made.push({ node, from: since, until })
-  return made
+  if (node) placements.push({ node, from: since, until })
+  return placements
 }

@@ -1,8 +1,8 @@
 // Business groups: folders of groups, as users of HA_SYS know them. The label "plant 1/line 2, accounting" puts a group into
 // two of them, and "plant 1" has all that is in its lines. Pure.
-import { type Condition, type GroupRow, worst } from './health'
+import { type Condition, type GroupRow, getWorstCondition } from './health'
 
-export interface Folder {
+export interface BusinessGroup {
   /** From the top: "plant 1/line 2". */
   readonly path: string
   readonly name: string
@@ -14,7 +14,7 @@ export interface Folder {
 }
 
 /** The folders that a label names. */
-export function foldersOf(label: string): string[] {
+export function parseBusinessLabel(label: string): string[] {
   const paths = label.split(',').map((path) =>
     path
       .split('/')
@@ -26,26 +26,31 @@ export function foldersOf(label: string): string[] {
 }
 
 /** Is it in this folder, or in one below it? Without a folder: yes. */
-export function isIn(row: Pick<GroupRow, 'business'>, path: string): boolean {
-  return !path || foldersOf(row.business).some((one) => one === path || one.startsWith(`${path}/`))
+export function isInBusinessGroup(row: Pick<GroupRow, 'businessGroup'>, path: string): boolean {
+  return (
+    !path ||
+    parseBusinessLabel(row.businessGroup).some(
+      (candidate) => candidate === path || candidate.startsWith(`${path}/`),
+    )
+  )
 }
 
 /** Every folder that has groups, each before those below it. */
-export function folders(rows: readonly GroupRow[]): Folder[] {
-  const found = new Map<string, Set<GroupRow>>()
+export function listBusinessGroups(rows: readonly GroupRow[]): BusinessGroup[] {
+  const rowsByPath = new Map<string, Set<GroupRow>>()
   for (const row of rows) {
-    for (const path of foldersOf(row.business)) {
+    for (const path of parseBusinessLabel(row.businessGroup)) {
       const parts = path.split('/')
       for (let depth = 1; depth <= parts.length; depth += 1) {
-        const above = parts.slice(0, depth).join('/')
-        const known = found.get(above)
-        if (known) known.add(row)
-        else found.set(above, new Set([row]))
+        const prefix = parts.slice(0, depth).join('/')
+        const members = rowsByPath.get(prefix)
+        if (members) members.add(row)
+        else rowsByPath.set(prefix, new Set([row]))
       }
     }
   }
-  return [...found]
-    .sort(([a], [b]) => byParts(a.split('/'), b.split('/')))
+  return [...rowsByPath]
+    .sort(([a], [b]) => comparePaths(a.split('/'), b.split('/')))
     .map(([path, groups]) => {
       const parts = path.split('/')
       return {
@@ -53,13 +58,15 @@ export function folders(rows: readonly GroupRow[]): Folder[] {
         name: parts.at(-1) ?? path,
         depth: parts.length - 1,
         count: groups.size,
-        condition: worst([...groups].map((row) => row.condition)),
+        condition: getWorstCondition([...groups].map((row) => row.condition)),
       }
     })
 }
 
-function byParts(a: string[], b: string[]): number {
-  const at = a.findIndex((part, index) => part !== b[index])
-  if (at < 0) return a.length - b.length
-  return b[at] === undefined ? 1 : (a[at] ?? '').localeCompare(b[at], undefined, { numeric: true })
+function comparePaths(a: string[], b: string[]): number {
+  const position = a.findIndex((part, index) => part !== b[index])
+  if (position < 0) return a.length - b.length
+  return b[position] === undefined
+    ? 1
+    : (a[position] ?? '').localeCompare(b[position], undefined, { numeric: true })
 }

@@ -4,16 +4,16 @@ import type { PastEvent } from '../generated/hasys/manager/v1/manager_pb'
 import type { Step } from './flow'
 
 /** Starts that count: earlier ones were maybe on other machines. */
-const LAST = 10
+const MAX_RECENT_STARTS = 10
 
-export interface Timed extends Step {
+export interface TimedStep extends Step {
   /** Milliseconds that its start took; undefined: it has never started. */
-  readonly took?: number
+  readonly duration?: number
   /** It does nothing but wait. */
-  readonly waits?: boolean
+  readonly isDelay?: boolean
 }
 
-export interface Longest {
+export interface CriticalPath {
   /** Names, in the order of their start. */
   readonly path: readonly string[]
   /** Milliseconds. */
@@ -21,43 +21,44 @@ export interface Longest {
 }
 
 /** Of each step the usual time of its last starts, from events `ResourceStarted`, newest first. */
-export function startTimes(events: readonly PastEvent[]): Map<string, number> {
-  const all = new Map<string, number[]>()
+export function getStartDurations(events: readonly PastEvent[]): Map<string, number> {
+  const durationsByName = new Map<string, number[]>()
   for (const { event } of events) {
     const name = event?.regarding?.name
     if (!name || !event.duration) continue
-    const known = all.get(name) ?? []
-    if (known.length < LAST) all.set(name, [...known, durationMs(event.duration)])
+    const durations = durationsByName.get(name) ?? []
+    if (durations.length < MAX_RECENT_STARTS)
+      durationsByName.set(name, [...durations, durationMs(event.duration)])
   }
-  return new Map([...all].map(([name, times]) => [name, median(times)]))
+  return new Map([...durationsByName].map(([name, times]) => [name, median(times)]))
 }
 
-function median(of: readonly number[]): number {
-  const sorted = [...of].sort((a, b) => a - b)
+function median(values: readonly number[]): number {
+  const sorted = [...values].sort((a, b) => a - b)
   return sorted[Math.floor((sorted.length - 1) / 2)] ?? 0
 }
 
-export function longest(steps: readonly Timed[]): Longest {
-  const known = new Map(steps.map((step) => [step.name, step]))
-  const found = new Map<string, Longest>()
-  const until = (step: Timed, above: readonly string[]): Longest => {
-    const before = found.get(step.name)
-    if (before) return before
-    let way: Longest = { path: [], total: 0 }
+export function findCriticalPath(steps: readonly TimedStep[]): CriticalPath {
+  const stepsByName = new Map(steps.map((step) => [step.name, step]))
+  const cache = new Map<string, CriticalPath>()
+  const findPathTo = (step: TimedStep, ancestors: readonly string[]): CriticalPath => {
+    const cached = cache.get(step.name)
+    if (cached) return cached
+    let longest: CriticalPath = { path: [], total: 0 }
     for (const name of step.after) {
-      const one = known.get(name)
-      if (!one || above.includes(name)) continue // a circle cannot be stored
-      const other = until(one, [...above, step.name])
-      if (other.total > way.total || !way.path.length) way = other
+      const dependency = stepsByName.get(name)
+      if (!dependency || ancestors.includes(name)) continue // a circle cannot be stored
+      const candidate = findPathTo(dependency, [...ancestors, step.name])
+      if (candidate.total > longest.total || !longest.path.length) longest = candidate
     }
-    const made = { path: [...way.path, step.name], total: way.total + (step.took ?? 0) }
-    found.set(step.name, made)
-    return made
+    const result = { path: [...longest.path, step.name], total: longest.total + (step.duration ?? 0) }
+    cache.set(step.name, result)
+    return result
   }
-  return steps.reduce<Longest>(
+  return steps.reduce<CriticalPath>(
     (best, step) => {
-      const way = until(step, [step.name])
-      return way.total > best.total || !best.path.length ? way : best
+      const candidate = findPathTo(step, [step.name])
+      return candidate.total > best.total || !best.path.length ? candidate : best
     },
     { path: [], total: 0 },
   )
@@ -65,35 +66,38 @@ export function longest(steps: readonly Timed[]): Longest {
 
 export interface Saving {
   /** A text of `longest`: it waits for `from`, it only waits, or it takes long. */
-  readonly how: 'arrow' | 'delay' | 'step'
+  readonly kind: 'arrow' | 'delay' | 'step'
   readonly name: string
   readonly from: string
   /** Milliseconds by which the group would run sooner, at most. */
   readonly saved: number
 }
 
-const WORTH = 100
-const SHOWN = 3
+const MIN_SAVING_MS = 100
+const MAX_SAVINGS = 3
 
 /** Where time could be saved, the most first. */
-export function savings(steps: readonly Timed[]): Saving[] {
-  const { path, total } = longest(steps)
-  const without = (name: string, change: (step: Timed) => Timed) =>
-    total - longest(steps.map((step) => (step.name === name ? change(step) : step))).total
-  const made = path.flatMap((name, index): Saving[] => {
+export function findSavings(steps: readonly TimedStep[]): Saving[] {
+  const { path, total } = findCriticalPath(steps)
+  const measureSaving = (name: string, change: (step: TimedStep) => TimedStep) =>
+    total - findCriticalPath(steps.map((step) => (step.name === name ? change(step) : step))).total
+  const savings = path.flatMap((name, index): Saving[] => {
     const from = path[index - 1] ?? ''
-    const waits = steps.find((step) => step.name === name)?.waits
-    const sooner = without(name, (step) => ({ ...step, took: 0 }))
-    const alone = from
-      ? without(name, (step) => ({ ...step, after: step.after.filter((one) => one !== from) }))
+    const isDelay = steps.find((step) => step.name === name)?.isDelay
+    const savedByStep = measureSaving(name, (step) => ({ ...step, duration: 0 }))
+    const savedByDependency = from
+      ? measureSaving(name, (step) => ({
+          ...step,
+          after: step.after.filter((dependency) => dependency !== from),
+        }))
       : 0
     return [
-      { how: waits ? 'delay' : 'step', name, from: '', saved: sooner },
-      { how: 'arrow', name, from, saved: alone },
+      { kind: isDelay ? 'delay' : 'step', name, from: '', saved: savedByStep },
+      { kind: 'arrow', name, from, saved: savedByDependency },
     ]
   })
-  return made
-    .filter((one) => one.saved >= Math.max(WORTH, total / 20))
+  return savings
+    .filter((saving) => saving.saved >= Math.max(MIN_SAVING_MS, total / 20))
     .sort((a, b) => b.saved - a.saved)
-    .slice(0, SHOWN)
+    .slice(0, MAX_SAVINGS)
 }

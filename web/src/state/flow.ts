@@ -6,25 +6,25 @@ export interface Step {
 }
 
 /** Steps that start together, in the order of their start. */
-export function layers<S extends Step>(steps: readonly S[]): S[][] {
-  const known = new Map(steps.map((step) => [step.name, step]))
+export function computeLayers<S extends Step>(steps: readonly S[]): S[][] {
+  const stepsByName = new Map(steps.map((step) => [step.name, step]))
   const depths = new Map<string, number>()
-  const depth = (step: S, above: readonly string[]): number => {
-    const found = depths.get(step.name)
-    if (found !== undefined) return found
-    const before = step.after.flatMap((name) => {
-      const one = known.get(name)
-      return one && !above.includes(name) ? [depth(one, [...above, step.name])] : [] // a circle cannot be stored
+  const getDepth = (step: S, ancestors: readonly string[]): number => {
+    const cached = depths.get(step.name)
+    if (cached !== undefined) return cached
+    const dependencyDepths = step.after.flatMap((name) => {
+      const dependency = stepsByName.get(name)
+      return dependency && !ancestors.includes(name) ? [getDepth(dependency, [...ancestors, step.name])] : [] // a circle cannot be stored
     })
-    const made = before.length ? Math.max(...before) + 1 : 0
-    depths.set(step.name, made)
-    return made
+    const depth = dependencyDepths.length ? Math.max(...dependencyDepths) + 1 : 0
+    depths.set(step.name, depth)
+    return depth
   }
-  const made: S[][] = []
+  const layers: S[][] = []
   for (const step of steps) {
-    const at = depth(step, [step.name])
-    while (made.length <= at) made.push([])
-    made[at]?.push(step)
+    const depth = getDepth(step, [step.name])
+    while (layers.length <= depth) layers.push([])
+    layers[depth]?.push(step)
   }
-  return made
+  return layers
 }

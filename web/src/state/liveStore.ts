@@ -1,36 +1,36 @@
 // The live picture as React sees it.
 import { useSyncExternalStore } from 'react'
-import { listen } from '../api/liveStream'
+import { openLiveStream } from '../api/liveStream'
 import type { Live } from '../generated/hasys/manager/v1/manager_pb'
-import { type Course, type Courses, STEP, withFigures } from './metrics'
-import { after, type Cluster, NOTHING, OLD, type Picture } from './snapshot'
+import { appendSamples, type LoadHistory, type LoadSeries, SAMPLE_INTERVAL_MS } from './metrics'
+import { applyMessage, type Cluster, EMPTY_SNAPSHOT, type Snapshot, STALE_AFTER_MS } from './snapshot'
 
-let picture = NOTHING
+let snapshot = EMPTY_SNAPSHOT
 /** As it was drawn last. */
-let shown = NOTHING
+let renderedSnapshot = EMPTY_SNAPSHOT
 /** By the browser's own steady clock. */
-let heardAt = performance.now()
+let lastMessageAt = performance.now()
 let now = performance.now()
-let courses: Courses = new Map()
+let loadHistory: LoadHistory = new Map()
 const listeners = new Set<() => void>()
 
 /** Milliseconds between two drawings: 50 clusters have news all the time. */
-const PAUSE = 200
-let drawn = 0
-let waiting: ReturnType<typeof setTimeout> | undefined
+const RENDER_INTERVAL_MS = 200
+let lastRenderAt = 0
+let renderTimer: ReturnType<typeof setTimeout> | undefined
 
 /** Draws at once after a quiet moment; what follows closely is drawn together. */
-function changed() {
-  if (waiting !== undefined) return
-  const draw = () => {
-    waiting = undefined
-    drawn = performance.now()
-    shown = picture
+function scheduleRender() {
+  if (renderTimer !== undefined) return
+  const render = () => {
+    renderTimer = undefined
+    lastRenderAt = performance.now()
+    renderedSnapshot = snapshot
     for (const listener of listeners) listener()
   }
-  const left = drawn + PAUSE - performance.now()
-  if (left <= 0) draw()
-  else waiting = setTimeout(draw, left)
+  const remaining = lastRenderAt + RENDER_INTERVAL_MS - performance.now()
+  if (remaining <= 0) render()
+  else renderTimer = setTimeout(render, remaining)
 }
 
 function subscribe(listener: () => void) {
@@ -41,72 +41,72 @@ function subscribe(listener: () => void) {
 }
 
 /** What is known before anything is drawn. */
-export function beginWith(message: Live) {
-  heardAt = now = performance.now()
-  picture = shown = after(NOTHING, message)
-  courses = withFigures(courses, picture)
+export function initLiveStore(message: Live) {
+  lastMessageAt = now = performance.now()
+  snapshot = renderedSnapshot = applyMessage(EMPTY_SNAPSHOT, message)
+  loadHistory = appendSamples(loadHistory, snapshot)
 }
 
 /** Follow the manager until the function that is returned is called. `reconnected`: after an interruption. */
-export function follow(ended: () => void, reconnected: () => void): () => void {
-  heardAt = performance.now()
-  const stop = listen({
-    heard(message, first) {
-      if (first && picture.time) reconnected()
-      heardAt = now = performance.now()
-      picture = after(first ? NOTHING : picture, message)
-      if (first) courses = withFigures(courses, picture)
-      changed()
+export function startLiveUpdates(onSessionEnded: () => void, onReconnected: () => void): () => void {
+  lastMessageAt = performance.now()
+  const stop = openLiveStream({
+    onMessage(message, isFirst) {
+      if (isFirst && snapshot.time) onReconnected()
+      lastMessageAt = now = performance.now()
+      snapshot = applyMessage(isFirst ? EMPTY_SNAPSHOT : snapshot, message)
+      if (isFirst) loadHistory = appendSamples(loadHistory, snapshot)
+      scheduleRender()
     },
-    ended,
+    onSessionEnded,
   })
-  let before = Date.now() - performance.now()
-  const ticks = setInterval(() => {
+  let clockOffset = Date.now() - performance.now()
+  const tickTimer = setInterval(() => {
     now = performance.now()
-    const slept = Date.now() - now - before // the steady clock stands still in a laptop that sleeps
-    if (slept > OLD) heardAt -= slept
-    before += slept
-    changed()
+    const slept = Date.now() - now - clockOffset // the steady clock stands still in a laptop that sleeps
+    if (slept > STALE_AFTER_MS) lastMessageAt -= slept
+    clockOffset += slept
+    scheduleRender()
   }, 500)
-  const figures = setInterval(() => {
-    courses = withFigures(courses, picture)
-  }, STEP)
+  const sampleTimer = setInterval(() => {
+    loadHistory = appendSamples(loadHistory, snapshot)
+  }, SAMPLE_INTERVAL_MS)
   return () => {
     stop()
-    clearInterval(ticks)
-    clearInterval(figures)
-    picture = shown = NOTHING
+    clearInterval(tickTimer)
+    clearInterval(sampleTimer)
+    snapshot = renderedSnapshot = EMPTY_SNAPSHOT
   }
 }
 
 /** The time by the manager's clock, in milliseconds: that of this computer may be wrong. */
-export function managerTime(): number {
-  return picture.time ? picture.time + performance.now() - heardAt : Date.now()
+export function getManagerTime(): number {
+  return snapshot.time ? snapshot.time + performance.now() - lastMessageAt : Date.now()
 }
 
 /** All that is known. Its parts are the same objects until they change. */
-export function usePicture(): Picture {
-  return useSyncExternalStore(subscribe, () => shown)
+export function useSnapshot(): Snapshot {
+  return useSyncExternalStore(subscribe, () => renderedSnapshot)
 }
 
 export function useCluster(id: string): Cluster | undefined {
-  return useSyncExternalStore(subscribe, () => shown.clusters.get(id))
+  return useSyncExternalStore(subscribe, () => renderedSnapshot.clusters.get(id))
 }
 
 /** Whole seconds since the manager was heard, from 2 on; 0: just now. */
-export function useAge(): number {
+export function useSnapshotAge(): number {
   return useSyncExternalStore(subscribe, () => {
-    const age = Math.floor((now - heardAt) / 1000)
+    const age = Math.floor((now - lastMessageAt) / 1000)
     return age < 2 ? 0 : age
   })
 }
 
 /** Is what the page shows too old to be trusted? */
-export function useStale(): boolean {
-  return useSyncExternalStore(subscribe, () => now - heardAt > OLD)
+export function useIsStale(): boolean {
+  return useSyncExternalStore(subscribe, () => now - lastMessageAt > STALE_AFTER_MS)
 }
 
 /** How busy a node was lately. */
-export function useCourse(cluster: string, node: string): Course | undefined {
-  return useSyncExternalStore(subscribe, () => courses.get(`${cluster}/${node}`))
+export function useLoadSeries(cluster: string, node: string): LoadSeries | undefined {
+  return useSyncExternalStore(subscribe, () => loadHistory.get(`${cluster}/${node}`))
 }

@@ -2,47 +2,47 @@
 import type { Timestamp } from '@bufbuild/protobuf/wkt'
 import type { NodeView } from '../generated/hasys/v1/api_pb'
 
-export type Heartbeat = 'well' | 'small' | 'silent' | 'unknown'
+export type HeartbeatState = 'well' | 'small' | 'silent' | 'unknown'
 
-export interface Way {
+export interface NetworkPath {
   readonly addresses: readonly [string, string]
-  readonly state: Heartbeat
+  readonly state: HeartbeatState
   readonly since?: Timestamp
 }
 
-export interface Pair {
+export interface NodePair {
   readonly nodes: readonly [string, string]
   /** One for each network that both have. */
-  readonly ways: readonly Way[]
+  readonly paths: readonly NetworkPath[]
 }
 
 /** A witness answers heartbeats and sends none; an observer sends them and answers none. */
-const answers = (node: NodeView) => node.role === 'Voter' || node.role === 'Witness'
-const speaks = (node: NodeView, to: NodeView) =>
-  node.role !== 'Witness' && node.state !== 'Lost' && answers(to)
+const answersHeartbeats = (node: NodeView) => node.role === 'Voter' || node.role === 'Witness'
+const sendsHeartbeats = (node: NodeView, to: NodeView) =>
+  node.role !== 'Witness' && node.state !== 'Lost' && answersHeartbeats(to)
 
 /** All that exchange heartbeats, in the order of their names. */
-export function heartbeats(nodes: Iterable<NodeView>): Pair[] {
+export function getHeartbeatPairs(nodes: Iterable<NodeView>): NodePair[] {
   const sorted = [...nodes].sort((a, b) => (a.name < b.name ? -1 : 1))
-  return sorted.flatMap((one, index) =>
-    sorted.slice(index + 1).flatMap((other) => {
-      const none = !answers(one) && !answers(other)
-      if (none || (one.role === 'Witness' && other.role === 'Witness')) return []
-      return [{ nodes: [one.name, other.name] as const, ways: between(one, other) }]
+  return sorted.flatMap((node, index) =>
+    sorted.slice(index + 1).flatMap((peer) => {
+      const neitherAnswers = !answersHeartbeats(node) && !answersHeartbeats(peer)
+      if (neitherAnswers || (node.role === 'Witness' && peer.role === 'Witness')) return []
+      return [{ nodes: [node.name, peer.name] as const, paths: getPathsBetween(node, peer) }]
     }),
   )
 }
 
-function between(one: NodeView, other: NodeView): Way[] {
-  const told = speaks(one, other) || speaks(other, one)
-  return one.addresses.slice(0, other.addresses.length).map((address, network) => {
+function getPathsBetween(node: NodeView, peer: NodeView): NetworkPath[] {
+  const isObserved = sendsHeartbeats(node, peer) || sendsHeartbeats(peer, node)
+  return node.addresses.slice(0, peer.addresses.length).map((address, network) => {
     const lost = [
-      ...one.lost.filter((way) => way.node === other.name),
-      ...other.lost.filter((way) => way.node === one.name),
-    ].filter((way) => way.network === network)
-    const broken = lost.every((way) => way.large) ? 'small' : 'silent'
-    const since = lost.flatMap((way) => way.since ?? []).sort((a, b) => Number(a.seconds - b.seconds))[0]
-    const state = lost.length ? broken : told ? 'well' : 'unknown'
-    return { addresses: [address, other.addresses[network] ?? ''], state, since }
+      ...node.lost.filter((path) => path.node === peer.name),
+      ...peer.lost.filter((path) => path.node === node.name),
+    ].filter((path) => path.network === network)
+    const faultState = lost.every((path) => path.large) ? 'small' : 'silent'
+    const since = lost.flatMap((path) => path.since ?? []).sort((a, b) => Number(a.seconds - b.seconds))[0]
+    const state = lost.length ? faultState : isObserved ? 'well' : 'unknown'
+    return { addresses: [address, peer.addresses[network] ?? ''], state, since }
   })
 }

@@ -1,6 +1,6 @@
 // What a cluster has stored about a group: the settings of its resources and monitors, their exit codes and output.
 import { keepPreviousData, useQuery } from '@tanstack/react-query'
-import { ask } from '../api/client'
+import { rpc } from '../api/client'
 import { type GroupView, Resources } from '../generated/hasys/v1/api_pb'
 import type {
   Event,
@@ -19,7 +19,7 @@ export interface Resource {
   readonly status?: ResourceStatus
 }
 
-export interface Stored {
+export interface GroupObjects {
   readonly group?: Group
   readonly resources: readonly Resource[]
   readonly monitors: readonly Monitor[]
@@ -27,21 +27,23 @@ export interface Stored {
 }
 
 /** Asked for again whenever something of the group has changed. */
-export function useStored(
+export function useGroupObjects(
   cluster: Cluster,
   view: GroupView | undefined,
   version: bigint,
-): Stored | undefined {
-  const states = view?.resources.map((one) => `${one.name} ${one.state} ${one.message}`).join()
+): GroupObjects | undefined {
+  const states = view?.resources
+    .map((resource) => `${resource.name} ${resource.state} ${resource.message}`)
+    .join()
   return useQuery({
     queryKey: ['stored', cluster.id, view?.name, String(version), view?.phase, String(view?.epoch), states],
     queryFn: async () => {
       const group = view?.name ?? ''
       const [objects, events] = await Promise.all([
-        ask(Resources.method.list, { group }, cluster.id),
-        ask(Resources.method.list, { kind: 'Event', group, limit: 30 }, cluster.id),
+        rpc(Resources.method.list, { group }, cluster.id),
+        rpc(Resources.method.list, { kind: 'Event', group, limit: 30 }, cluster.id),
       ])
-      return sorted(objects.objects, events.objects, group)
+      return partitionObjects(objects.objects, events.objects, group)
     },
     enabled: view !== undefined,
     placeholderData: keepPreviousData,
@@ -49,27 +51,36 @@ export function useStored(
   }).data
 }
 
-function sorted(objects: readonly Object$[], events: readonly Object$[], name: string): Stored {
-  const made = { resources: [] as Resource[], monitors: [] as Monitor[], events: [] as Event[] }
+function partitionObjects(
+  objects: readonly Object$[],
+  events: readonly Object$[],
+  name: string,
+): GroupObjects {
+  const result = { resources: [] as Resource[], monitors: [] as Monitor[], events: [] as Event[] }
   let group: Group | undefined
   for (const { kind } of objects) {
     if (kind.case === 'group' && kind.value.metadata?.name === name) group = kind.value
-    else if (kind.case === 'monitor') made.monitors.push(kind.value)
+    else if (kind.case === 'monitor') result.monitors.push(kind.value)
     else if (kind.value && 'spec' in kind.value && kind.value.spec && 'after' in kind.value.spec) {
       const { metadata, spec, status } = kind.value as {
         metadata?: Metadata
         spec: { after: string[] }
         status?: ResourceStatus
       }
-      made.resources.push({ kind: kindOf(kind.case), name: metadata?.name ?? '', after: spec.after, status })
+      result.resources.push({
+        kind: toKindName(kind.case),
+        name: metadata?.name ?? '',
+        after: spec.after,
+        status,
+      })
     }
   }
-  for (const { kind } of events) if (kind.case === 'event') made.events.push(kind.value)
-  return { ...made, group }
+  for (const { kind } of events) if (kind.case === 'event') result.events.push(kind.value)
+  return { ...result, group }
 }
 
 /** virtualIp -> VirtualIP, as the status and manifests spell it. */
-export function kindOf(word: string): string {
+export function toKindName(fieldName: string): string {
   const special: Record<string, string> = { virtualIp: 'VirtualIP', postgresql: 'PostgreSQL' }
-  return special[word] ?? word.charAt(0).toUpperCase() + word.slice(1)
+  return special[fieldName] ?? fieldName.charAt(0).toUpperCase() + fieldName.slice(1)
 }

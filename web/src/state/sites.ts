@@ -6,24 +6,24 @@ export interface Site {
   readonly name: string
   readonly nodes: readonly string[]
   /** None of its machines is heard by the one that answers. */
-  readonly silent: boolean
+  readonly unreachable: boolean
   /** Groups that ran there when it was heard last. */
-  readonly serves: readonly string[]
+  readonly activeGroups: readonly string[]
 }
 
 /** The site that leads comes first. */
-export function sitesOf(cluster: Pick<Cluster, 'nodes' | 'groups' | 'view'>): readonly Site[] {
+export function getSites(cluster: Pick<Cluster, 'nodes' | 'groups' | 'view'>): readonly Site[] {
   const nodes = [...cluster.nodes.values()]
   const names = new Set([cluster.view?.home ?? '', ...nodes.map((node) => node.site)])
   const groups = [...cluster.groups.values()].flatMap((group) => group.view ?? [])
   return [...names].map((name) => {
-    const there = nodes.filter((node) => node.site === name)
-    const known = new Set(there.map((node) => node.name))
+    const siteNodes = nodes.filter((node) => node.site === name)
+    const nodeNames = new Set(siteNodes.map((node) => node.name))
     return {
       name,
-      nodes: [...known],
-      silent: there.every((node) => node.state === 'Lost'),
-      serves: groups.filter((group) => known.has(group.active)).map((group) => group.name),
+      nodes: [...nodeNames],
+      unreachable: siteNodes.every((node) => node.state === 'Lost'),
+      activeGroups: groups.filter((group) => nodeNames.has(group.active)).map((group) => group.name),
     }
   })
 }

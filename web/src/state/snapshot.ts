@@ -14,79 +14,85 @@ export interface Cluster {
   /** The latest, oldest first. The rest is in the past: the call `Past.Events`. */
   readonly events: readonly Event[]
   /** Why no server answers; empty: one does. */
-  readonly trouble: string
+  readonly error: string
   /** The highest role of this person in any group there; empty: none, and he sees nothing of it. */
   readonly role: string
   /** Some member does not know persons yet: everybody looks, and nobody acts. */
-  readonly older?: boolean
+  readonly outdated?: boolean
   /** When one answered last, if they do not answer now: milliseconds, by the manager's clock; 0: never. */
-  readonly heard?: number
+  readonly lastSeen?: number
 }
 
-export interface Picture {
+export interface Snapshot {
   /** The manager's clock at the last message, in milliseconds; 0: there was none yet. */
   readonly time: number
   readonly clusters: ReadonlyMap<string, Cluster>
   /** Of the demo: machines whose plugs can be pulled. */
-  readonly stage?: Stage
+  readonly demo?: Stage
   /** Why the manager can write nothing now. */
-  readonly trouble?: string
+  readonly error?: string
 }
 
-export const NOTHING: Picture = { time: 0, clusters: new Map() }
+export const EMPTY_SNAPSHOT: Snapshot = { time: 0, clusters: new Map() }
 
 /** Milliseconds after which what was told last may be wrong by now. */
-export const OLD = 3000
-const EVENTS = 300
+export const STALE_AFTER_MS = 3000
+const MAX_EVENTS = 300
 
 /** The picture after a message. */
-export function after(before: Picture, live: Live): Picture {
-  const time = live.time ? timestampMs(live.time) : before.time
-  if (!live.clusters.length && !live.gone.length)
-    return { ...before, time, stage: live.stage, trouble: live.trouble }
-  const clusters = new Map(before.clusters)
-  for (const news of live.clusters) clusters.set(news.id, told(clusters.get(news.id), news))
-  for (const id of live.gone) clusters.delete(id)
-  return { time, clusters, stage: live.stage, trouble: live.trouble }
+export function applyMessage(previous: Snapshot, message: Live): Snapshot {
+  const time = message.time ? timestampMs(message.time) : previous.time
+  if (!message.clusters.length && !message.gone.length)
+    return { ...previous, time, demo: message.stage, error: message.trouble }
+  const clusters = new Map(previous.clusters)
+  for (const update of message.clusters)
+    clusters.set(update.id, applyClusterUpdate(clusters.get(update.id), update))
+  for (const id of message.gone) clusters.delete(id)
+  return { time, clusters, demo: message.stage, error: message.trouble }
 }
 
-function told(known: Cluster | undefined, news: ClusterNews): Cluster {
-  const before = news.role ? known : undefined // what somebody saw before he lost his rights is forgotten
+function applyClusterUpdate(existing: Cluster | undefined, update: ClusterNews): Cluster {
+  const previous = update.role ? existing : undefined // what somebody saw before he lost his rights is forgotten
   return {
-    id: news.id,
-    name: news.name || news.id,
-    view: news.view ?? before?.view,
-    nodes: merged(before?.nodes, news.nodes, (node) => node.name, news.goneNodes),
-    groups: merged(before?.groups, news.groups, (group) => group.view?.name ?? '', news.goneGroups),
-    events: news.events.length
-      ? [...(before?.events ?? []), ...news.events].slice(-EVENTS)
-      : (before?.events ?? []),
-    trouble: news.trouble,
-    role: news.role,
-    older: news.older,
-    heard: news.heard && timestampMs(news.heard),
+    id: update.id,
+    name: update.name || update.id,
+    view: update.view ?? previous?.view,
+    nodes: mergeByName(previous?.nodes, update.nodes, (node) => node.name, update.goneNodes),
+    groups: mergeByName(
+      previous?.groups,
+      update.groups,
+      (group) => group.view?.name ?? '',
+      update.goneGroups,
+    ),
+    events: update.events.length
+      ? [...(previous?.events ?? []), ...update.events].slice(-MAX_EVENTS)
+      : (previous?.events ?? []),
+    error: update.trouble,
+    role: update.role,
+    outdated: update.older,
+    lastSeen: update.heard && timestampMs(update.heard),
   }
 }
 
-function merged<T>(
-  before: ReadonlyMap<string, T> = new Map(),
-  news: readonly T[],
-  name: (part: T) => string,
-  gone: readonly string[],
+function mergeByName<T>(
+  previous: ReadonlyMap<string, T> = new Map(),
+  updated: readonly T[],
+  getName: (item: T) => string,
+  removed: readonly string[],
 ): ReadonlyMap<string, T> {
-  if (!news.length && !gone.length) return before
-  const made = new Map(before)
-  for (const part of news) made.set(name(part), part)
-  for (const one of gone) made.delete(one)
-  return made
+  if (!updated.length && !removed.length) return previous
+  const result = new Map(previous)
+  for (const item of updated) result.set(getName(item), item)
+  for (const name of removed) result.delete(name)
+  return result
 }
 
 /** May this person see nothing of it? */
-export function isClosed(cluster: Cluster): boolean {
-  return cluster.role === '' && cluster.trouble === ''
+export function isAccessDenied(cluster: Cluster): boolean {
+  return cluster.role === '' && cluster.error === ''
 }
 
 /** Does nobody know how this cluster is now? */
-export function isSilent(cluster: Cluster): boolean {
-  return !isClosed(cluster) && (cluster.trouble !== '' || cluster.heard !== undefined)
+export function isUnreachable(cluster: Cluster): boolean {
+  return !isAccessDenied(cluster) && (cluster.error !== '' || cluster.lastSeen !== undefined)
 }

@@ -1,42 +1,42 @@
 // What a page shows is in its address: a colleague who gets the link sees the same.
 import { useCallback } from 'react'
 import { useSearchParams } from 'wouter'
-import { ROOT } from '../api/basePath'
-import { showRange } from './eventHistory'
+import { BASE_PATH } from '../api/basePath'
+import { formatRange } from './eventHistory'
 
 /** A word in the address, `?name=value`. Empty means that it is not there. */
-export function useAddress(name: string): [string, (value: string) => void] {
-  const [words, setWords] = useSearchParams()
-  const set = useCallback(
+export function useUrlParam(name: string): [string, (value: string) => void] {
+  const [params, setParams] = useSearchParams()
+  const setValue = useCallback(
     (value: string) =>
-      setWords(
-        (before) => {
-          const made = new URLSearchParams(before)
-          if (value) made.set(name, value)
-          else made.delete(name)
-          return made
+      setParams(
+        (previous) => {
+          const next = new URLSearchParams(previous)
+          if (value) next.set(name, value)
+          else next.delete(name)
+          return next
         },
         { replace: true },
       ),
-    [name, setWords],
+    [name, setParams],
   )
-  return [words.get(name) ?? '', set]
+  return [params.get(name) ?? '', setValue]
 }
 
-const part = encodeURIComponent
-export const toCluster = (cluster: string) => `/clusters/${part(cluster)}`
-export const toClusterSettings = (cluster: string) => `${toCluster(cluster)}/settings`
-export const toGroup = (cluster: string, group: string) => `${toCluster(cluster)}/groups/${part(group)}`
-export const toNode = (cluster: string, node: string) => `${toCluster(cluster)}/nodes/${part(node)}`
-export const toSettings = (cluster: string, group: string) => `${toGroup(cluster, group)}/settings`
-export const toFlow = (cluster: string, group: string) => `${toGroup(cluster, group)}/flow`
+const encode = encodeURIComponent
+export const clusterPath = (cluster: string) => `/clusters/${encode(cluster)}`
+export const clusterSettingsPath = (cluster: string) => `${clusterPath(cluster)}/settings`
+export const groupPath = (cluster: string, group: string) => `${clusterPath(cluster)}/groups/${encode(group)}`
+export const nodePath = (cluster: string, node: string) => `${clusterPath(cluster)}/nodes/${encode(node)}`
+export const groupSettingsPath = (cluster: string, group: string) => `${groupPath(cluster, group)}/settings`
+export const flowPath = (cluster: string, group: string) => `${groupPath(cluster, group)}/flow`
 
 /** Events of a search in a time, in milliseconds; `open`: the move among them that is meant. */
-export function toEvents(find: string, from: number, until: number, open = ''): string {
-  const words = new URLSearchParams({ find, time: showRange(from, until) })
-  if (open) words.set('open', open)
-  return `/events?${words}`
+export function eventsPath(find: string, from: number, until: number, open = ''): string {
+  const params = new URLSearchParams({ find, time: formatRange(from, until) })
+  if (open) params.set('open', open)
+  return `/events?${params}`
 }
 
 /** Where the company's own login sends the browser back to: whoever runs it registers this address. */
-export const SIGNED = `${ROOT}/signed-on`
+export const SSO_CALLBACK_PATH = `${BASE_PATH}/signed-on`

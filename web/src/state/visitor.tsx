@@ -3,9 +3,9 @@ import { create } from '@bufbuild/protobuf'
 import { createContext, useContext } from 'react'
 import { type Visitor, VisitorSchema } from '../generated/hasys/manager/v1/manager_pb'
 
-export const VisitorContext = createContext<{ visitor: Visitor; become: (visitor: Visitor) => void }>({
+export const VisitorContext = createContext<{ visitor: Visitor; updateVisitor: (visitor: Visitor) => void }>({
   visitor: create(VisitorSchema),
-  become: () => {},
+  updateVisitor: () => {},
 })
 
 export function useVisitor(): Visitor {
@@ -13,6 +13,6 @@ export function useVisitor(): Visitor {
 }
 
 /** Takes what Login, Enter, Logout and the calls of `Own` answer. */
-export function useBecome(): (visitor: Visitor) => void {
-  return useContext(VisitorContext).become
+export function useUpdateVisitor(): (visitor: Visitor) => void {
+  return useContext(VisitorContext).updateVisitor
 }

@@ -1,54 +1,64 @@
-import Move from '@tabler/icons-react/icons/IconArrowsExchange'
-import Outage from '@tabler/icons-react/icons/IconBoltOff'
+import IconArrowsExchange from '@tabler/icons-react/icons/IconArrowsExchange'
+import IconBoltOff from '@tabler/icons-react/icons/IconBoltOff'
 import { Link } from 'wouter'
-import { useWords } from '../../i18n/format'
-import type { Outage as Gap, Mark, Span, Stay } from '../../state/annotations'
-import { LEFT, RIGHT } from '../Chart'
+import { useI18n } from '../../i18n/format'
+import type { ChartMarker, Outage, Placement, TimeSpan } from '../../state/annotations'
+import { LEFT_MARGIN_PX, RIGHT_MARGIN_PX } from '../Chart'
 import classes from './AnnotationTrack.module.css'
 
-interface HappenedProps {
-  span: Span
-  marks: readonly Mark[]
-  outages: readonly Gap[]
+interface AnnotationTrackProps {
+  span: TimeSpan
+  markers: readonly ChartMarker[]
+  outages: readonly Outage[]
   /** Where the group ran; none for a node. */
-  stays: readonly Stay[]
+  placements: readonly Placement[]
 }
 
 /** In line with the charts below it: where a group ran, when nobody was served, and a link for all that happened. */
-export function Happened({ span, marks, outages, stays }: HappenedProps) {
-  const { t, said, fullTime } = useWords()
-  const share = (time: number) =>
+export function AnnotationTrack({ span, markers, outages, placements }: AnnotationTrackProps) {
+  const { t, localize, fullTime } = useI18n()
+  const toPercent = (time: number) =>
     Math.min(100, Math.max(0, (100 * (time - span.from)) / (span.until - span.from)))
-  const place = (one: Span) => ({
-    left: `${share(one.from)}%`,
-    width: `${share(one.until) - share(one.from)}%`,
+  const getPosition = (range: TimeSpan) => ({
+    left: `${toPercent(range.from)}%`,
+    width: `${toPercent(range.until) - toPercent(range.from)}%`,
   })
   return (
     <section
       className={classes.happened}
-      style={{ marginLeft: LEFT, marginRight: RIGHT }}
+      style={{ marginLeft: LEFT_MARGIN_PX, marginRight: RIGHT_MARGIN_PX }}
       aria-label={t('charts.happened')}
     >
-      {stays.map((stay) => (
-        <span key={stay.from} className={classes.stay} style={place(stay)}>
-          {stay.node}
+      {placements.map((placement) => (
+        <span key={placement.from} className={classes.stay} style={getPosition(placement)}>
+          {placement.node}
         </span>
       ))}
-      {outages.map((one) => (
-        <i key={one.from} className={classes.outage} data-health={one.condition} style={place(one)} />
+      {outages.map((outage) => (
+        <i
+          key={outage.from}
+          className={classes.outage}
+          data-health={outage.condition}
+          style={getPosition(outage)}
+        />
       ))}
-      {marks.map((mark) => {
-        const what = t(mark.kind === 'outage' ? 'charts.outage' : `moves.${mark.kind}`)
-        const text = t('charts.mark', { time: fullTime(mark.at), of: mark.of, what, way: mark.way }).trim()
-        const Icon = mark.kind === 'outage' ? Outage : Move
+      {markers.map((marker) => {
+        const kindLabel = t(marker.kind === 'outage' ? 'charts.outage' : `moves.${marker.kind}`)
+        const text = t('charts.mark', {
+          time: fullTime(marker.at),
+          of: marker.subject,
+          what: kindLabel,
+          way: marker.route,
+        }).trim()
+        const Icon = marker.kind === 'outage' ? IconBoltOff : IconArrowsExchange
         return (
           <Link
-            key={`${mark.of} ${mark.at}`}
-            href={mark.href}
+            key={`${marker.subject} ${marker.at}`}
+            href={marker.href}
             className={classes.mark}
-            data-health={mark.condition}
-            style={{ left: `${share(mark.at)}%` }}
-            title={[text, said(mark.cause)].filter(Boolean).join('\n')}
+            data-health={marker.condition}
+            style={{ left: `${toPercent(marker.at)}%` }}
+            title={[text, localize(marker.cause)].filter(Boolean).join('\n')}
             aria-label={text}
           >
             <Icon size={14} aria-hidden />

@@ -1,34 +1,40 @@
 import { timestampMs } from '@bufbuild/protobuf/wkt'
 import { type PointerEvent, useState } from 'react'
 import type { Bar } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
+import { useI18n } from '../../i18n/format'
 import classes from './EventHistogram.module.css'
 
-const GRADES = [
+const SEVERITIES = [
   ['normal', 'silent'],
   ['warning', 'alone'],
   ['critical', 'failed'],
 ] as const
 
-const ms = (time: Bar['begin']) => (time ? timestampMs(time) : 0)
+const toMilliseconds = (time: Bar['begin']) => (time ? timestampMs(time) : 0)
 
 /** How much happened when. Whoever drags over a part of it sees that part alone. */
-export function Bars({ bars, choose }: { bars: Bar[]; choose: (from: number, until: number) => void }) {
-  const { t, time, fullTime, number } = useWords()
+export function EventHistogram({
+  bars,
+  onSelect,
+}: {
+  bars: Bar[]
+  onSelect: (from: number, until: number) => void
+}) {
+  const { t, time, fullTime, number } = useI18n()
   const [drag, setDrag] = useState<[number, number]>()
-  const most = Math.max(1, ...bars.map((one) => one.normal + one.warning + one.critical))
-  const at = (event: PointerEvent<SVGSVGElement>) => {
+  const maxCount = Math.max(1, ...bars.map((bar) => bar.normal + bar.warning + bar.critical))
+  const getBarIndex = (event: PointerEvent<SVGSVGElement>) => {
     const box = event.currentTarget.getBoundingClientRect()
-    const place = Math.floor(((event.clientX - box.left) / box.width) * bars.length)
-    return Math.min(bars.length - 1, Math.max(0, place))
+    const position = Math.floor(((event.clientX - box.left) / box.width) * bars.length)
+    return Math.min(bars.length - 1, Math.max(0, position))
   }
   const [first, last] = drag ? [Math.min(...drag), Math.max(...drag)] : [-1, -1]
-  const end = () => {
-    const [from, until] = [ms(bars[first]?.begin), ms(bars[last]?.end)]
+  const endDrag = () => {
+    const [from, until] = [toMilliseconds(bars[first]?.begin), toMilliseconds(bars[last]?.end)]
     setDrag(undefined)
-    if (from && until) choose(from, until)
+    if (from && until) onSelect(from, until)
   }
-  const total = bars.reduce((sum, one) => sum + one.normal + one.warning + one.critical, 0)
+  const total = bars.reduce((sum, bar) => sum + bar.normal + bar.warning + bar.critical, 0)
   const span = { from: fullTime(bars[0]?.begin), until: fullTime(bars.at(-1)?.end) }
   return (
     <figure className={classes.bars}>
@@ -39,27 +45,27 @@ export function Bars({ bars, choose }: { bars: Bar[]; choose: (from: number, unt
         aria-label={t('past.bars', { count: total, ...span })}
         onPointerDown={(event) => {
           event.currentTarget.setPointerCapture(event.pointerId)
-          setDrag([at(event), at(event)])
+          setDrag([getBarIndex(event), getBarIndex(event)])
         }}
-        onPointerMove={(event) => drag && setDrag([drag[0], at(event)])}
-        onPointerUp={end}
+        onPointerMove={(event) => drag && setDrag([drag[0], getBarIndex(event)])}
+        onPointerUp={endDrag}
         onPointerCancel={() => setDrag(undefined)}
       >
         {bars.map((bar, index) => {
           let top = 100
           return (
-            <g key={ms(bar.begin)} data-chosen={(index >= first && index <= last) || undefined}>
+            <g key={toMilliseconds(bar.begin)} data-chosen={(index >= first && index <= last) || undefined}>
               <rect className={classes.ground} x={index} y={0} width={1} height={100}>
                 <title>{`${fullTime(bar.begin)}: ${number(bar.normal + bar.warning + bar.critical)}`}</title>
               </rect>
-              {GRADES.map(([grade, health]) => {
+              {SEVERITIES.map(([severity, health]) => {
                 // One critical event among a thousand must be seen.
-                const height = bar[grade] && Math.max(4, (bar[grade] / most) * 92)
+                const height = bar[severity] && Math.max(4, (bar[severity] / maxCount) * 92)
                 top -= height
                 return (
                   height > 0 && (
                     <rect
-                      key={grade}
+                      key={severity}
                       data-health={health}
                       className={classes.part}
                       x={index + 0.1}

@@ -1,56 +1,56 @@
-import reasons from 'virtual:reasons'
+import failoverText from 'virtual:reasons'
 import { Autocomplete, CloseButton } from '@mantine/core'
 import { useDebouncedCallback } from '@mantine/hooks'
-import Magnifier from '@tabler/icons-react/icons/IconSearch'
+import IconSearch from '@tabler/icons-react/icons/IconSearch'
 import { useEffect, useMemo, useState } from 'react'
-import { useWords } from '../../i18n/format'
-import { lastWord } from '../../state/eventHistory'
-import { usePicture } from '../../state/liveStore'
+import { useI18n } from '../../i18n/format'
+import { splitLastTerm } from '../../state/eventHistory'
+import { useSnapshot } from '../../state/liveStore'
 
 const FIELDS = ['reason', 'group', 'node', 'cluster', 'grade', 'person']
-const GRADES = ['Critical', 'Warning', 'Normal']
-const MOST = 12
+const SEVERITIES = ['Critical', 'Warning', 'Normal']
+const MAX_SUGGESTIONS = 12
 
 interface Suggestion {
   /** What the line has at its end then. */
-  word: string
+  term: string
   hint: string
 }
 
 /** Words and `field:value`, with what may come next. */
-export function SearchLine({ line, search }: { line: string; search: (line: string) => void }) {
-  const { t } = useWords()
-  const [draft, setDraft] = useState(line)
-  const later = useDebouncedCallback(search, 300)
+export function EventSearch({ query, onSearch }: { query: string; onSearch: (query: string) => void }) {
+  const { t } = useI18n()
+  const [draft, setDraft] = useState(query)
+  const debouncedSearch = useDebouncedCallback(onSearch, 300)
   // A click on a value changes the line from outside; what is being typed is not pulled away.
-  useEffect(() => setDraft((now) => (now.trim() === line.trim() ? now : line)), [line])
-  const [before, word] = lastWord(draft)
-  const found = useSuggestions(word)
-  const hints = new Map(found.map((one) => [before + one.word, one]))
-  const change = (text: string) => {
+  useEffect(() => setDraft((current) => (current.trim() === query.trim() ? current : query)), [query])
+  const [before, term] = splitLastTerm(draft)
+  const suggestions = useSearchSuggestions(term)
+  const hints = new Map(suggestions.map((suggestion) => [before + suggestion.term, suggestion]))
+  const handleChange = (text: string) => {
     setDraft(text)
-    later(text.trim())
+    debouncedSearch(text.trim())
   }
   return (
     <Autocomplete
       value={draft}
-      onChange={change}
+      onChange={handleChange}
       data={[...hints.keys()]}
       filter={({ options }) => options}
       renderOption={({ option }) => {
-        const one = hints.get(option.value)
+        const suggestion = hints.get(option.value)
         return (
           <span className="row" style={{ width: '100%' }}>
-            <b>{one?.word}</b>
-            <span className="quiet small one-line">{one?.hint}</span>
+            <b>{suggestion?.term}</b>
+            <span className="quiet small one-line">{suggestion?.hint}</span>
           </span>
         )
       }}
       placeholder={t('past.searchHint')}
       aria-label={t('past.search')}
-      leftSection={<Magnifier size={18} aria-hidden />}
+      leftSection={<IconSearch size={18} aria-hidden />}
       rightSection={
-        draft && <CloseButton size="sm" aria-label={t('past.clear')} onClick={() => change('')} />
+        draft && <CloseButton size="sm" aria-label={t('past.clear')} onClick={() => handleChange('')} />
       }
       maxDropdownHeight={360}
       size="md"
@@ -58,42 +58,47 @@ export function SearchLine({ line, search }: { line: string; search: (line: stri
   )
 }
 
-function useSuggestions(word: string): Suggestion[] {
-  const { t, said } = useWords()
-  const picture = usePicture()
-  const all = useMemo(() => {
-    const clusters = [...picture.clusters.values()]
-    const names = (field: string, values: string[], hint: string) =>
-      [...new Set(values)].sort().map((value) => ({ word: `${field}:${value}`, hint }))
+function useSearchSuggestions(term: string): Suggestion[] {
+  const { t, localize } = useI18n()
+  const snapshot = useSnapshot()
+  const candidates = useMemo(() => {
+    const clusters = [...snapshot.clusters.values()]
+    const toSuggestions = (field: string, values: string[], hint: string) =>
+      [...new Set(values)].sort().map((value) => ({ term: `${field}:${value}`, hint }))
     return [
-      ...names(
+      ...toSuggestions(
         'group',
-        clusters.flatMap((one) => [...one.groups.keys()]),
+        clusters.flatMap((cluster) => [...cluster.groups.keys()]),
         t('word.group'),
       ),
-      ...names(
+      ...toSuggestions(
         'node',
-        clusters.flatMap((one) => [...one.nodes.keys()]),
+        clusters.flatMap((cluster) => [...cluster.nodes.keys()]),
         t('word.node'),
       ),
-      ...names(
+      ...toSuggestions(
         'cluster',
-        clusters.map((one) => one.id),
+        clusters.map((cluster) => cluster.id),
         t('word.cluster'),
       ),
-      ...GRADES.map((grade) => ({ word: `grade:${grade}`, hint: t(`event.${grade}`) })),
-      ...reasons.map(([reason, text]) => ({
-        word: `reason:${reason}`,
-        hint: said(text).replace(/\{\w+\}/g, '…'),
+      ...SEVERITIES.map((severity) => ({ term: `grade:${severity}`, hint: t(`event.${severity}`) })),
+      ...failoverText.map(([reason, text]) => ({
+        term: `reason:${reason}`,
+        hint: localize(text).replace(/\{\w+\}/g, '…'),
       })),
     ]
-  }, [picture, t, said])
+  }, [snapshot, t, localize])
   return useMemo(() => {
-    const wanted = word.replace(/^-/, '').toLowerCase()
-    if (!wanted) return FIELDS.map((field) => ({ word: `${field}:`, hint: t(`past.by_${field}`) }))
-    return all
-      .filter((one) => `${one.word} ${one.hint}`.toLowerCase().includes(wanted) && one.word !== word)
-      .slice(0, MOST)
-      .map((one) => (word.startsWith('-') ? { ...one, word: `-${one.word}` } : one))
-  }, [all, word, t])
+    const needle = term.replace(/^-/, '').toLowerCase()
+    if (!needle) return FIELDS.map((field) => ({ term: `${field}:`, hint: t(`past.by_${field}`) }))
+    return candidates
+      .filter(
+        (suggestion) =>
+          `${suggestion.term} ${suggestion.hint}`.toLowerCase().includes(needle) && suggestion.term !== term,
+      )
+      .slice(0, MAX_SUGGESTIONS)
+      .map((suggestion) =>
+        term.startsWith('-') ? { ...suggestion, term: `-${suggestion.term}` } : suggestion,
+      )
+  }, [candidates, term, t])
 }

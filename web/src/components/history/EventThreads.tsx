@@ -1,82 +1,98 @@
-import Critical from '@tabler/icons-react/icons/IconAlertOctagon'
-import Warning from '@tabler/icons-react/icons/IconAlertTriangle'
-import Down from '@tabler/icons-react/icons/IconChevronDown'
-import Up from '@tabler/icons-react/icons/IconChevronUp'
-import Normal from '@tabler/icons-react/icons/IconInfoCircle'
+import IconAlertOctagon from '@tabler/icons-react/icons/IconAlertOctagon'
+import IconAlertTriangle from '@tabler/icons-react/icons/IconAlertTriangle'
+import IconChevronDown from '@tabler/icons-react/icons/IconChevronDown'
+import IconChevronUp from '@tabler/icons-react/icons/IconChevronUp'
+import IconInfoCircle from '@tabler/icons-react/icons/IconInfoCircle'
 import { type ReactNode, useState } from 'react'
 import type { PastEvent } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
-import { keyOf, named, type Story } from '../../state/eventHistory'
-import { usePicture } from '../../state/liveStore'
-import { rightsOf } from '../../state/permissions'
-import { Acknowledge } from '../AcknowledgeButton'
+import { useI18n } from '../../i18n/format'
+import { type EventThread, fillAdvice, getEventKey } from '../../state/eventHistory'
+import { useSnapshot } from '../../state/liveStore'
+import { getPermissions } from '../../state/permissions'
+import { AcknowledgeButton } from '../AcknowledgeButton'
 import classes from './EventThreads.module.css'
 
-const GRADES = {
-  Critical: { health: 'failed', Icon: Critical },
-  Warning: { health: 'alone', Icon: Warning },
-  Normal: { health: 'silent', Icon: Normal },
+const SEVERITIES = {
+  Critical: { health: 'failed', Icon: IconAlertOctagon },
+  Warning: { health: 'alone', Icon: IconAlertTriangle },
+  Normal: { health: 'silent', Icon: IconInfoCircle },
 }
 
-export type Filter = (field: string, value: string) => void
+export type FilterHandler = (field: string, value: string) => void
 
-interface StoriesProps {
-  stories: Story[]
-  filter: Filter
+interface EventThreadsProps {
+  threads: EventThread[]
+  onFilter: FilterHandler
   /** Key of the one that somebody came for. */
-  meant?: string
+  highlightedKey?: string
 }
 
 /** What happened, newest first; what belongs to one move is behind its cause. */
-export function Stories({ stories, filter, meant }: StoriesProps) {
+export function EventThreads({ threads, onFilter, highlightedKey }: EventThreadsProps) {
   return (
     <ol className={classes.all}>
-      {stories.map((story) => (
-        <li key={story.key} className={story.key === meant ? classes.meant : undefined}>
-          <Told story={story} filter={filter} meant={story.key === meant} />
+      {threads.map((thread) => (
+        <li key={thread.key} className={thread.key === highlightedKey ? classes.meant : undefined}>
+          <Thread thread={thread} onFilter={onFilter} highlighted={thread.key === highlightedKey} />
         </li>
       ))}
     </ol>
   )
 }
 
-function Told({ story: { head, parts }, filter, meant }: { story: Story; filter: Filter; meant: boolean }) {
-  const { t } = useWords()
-  const [open, setOpen] = useState(meant)
+function Thread({
+  thread: { head, events },
+  onFilter,
+  highlighted,
+}: {
+  thread: EventThread
+  onFilter: FilterHandler
+  highlighted: boolean
+}) {
+  const { t } = useI18n()
+  const [open, setOpen] = useState(highlighted)
   return (
     <>
-      <Line one={head} filter={filter}>
-        {parts.length > 1 && (
+      <EventRow entry={head} onFilter={onFilter}>
+        {events.length > 1 && (
           <button type="button" className={classes.more} aria-expanded={open} onClick={() => setOpen(!open)}>
-            {t('past.parts', { count: parts.length })}
-            {open ? <Up size={14} aria-hidden /> : <Down size={14} aria-hidden />}
+            {t('past.parts', { count: events.length })}
+            {open ? <IconChevronUp size={14} aria-hidden /> : <IconChevronDown size={14} aria-hidden />}
           </button>
         )}
-      </Line>
+      </EventRow>
       {open && (
         <ol className={classes.parts}>
-          {parts.map((one) => (
-            <li key={keyOf(one)}>
-              <Line one={one} filter={filter} />
+          {events.map((entry) => (
+            <li key={getEventKey(entry)}>
+              <EventRow entry={entry} onFilter={onFilter} />
             </li>
           ))}
         </ol>
       )}
-      {[head, ...parts].some((one) => one.gap) && <p className={classes.gap}>{t('past.gap')}</p>}
+      {[head, ...events].some((entry) => entry.gap) && <p className={classes.gap}>{t('past.gap')}</p>}
     </>
   )
 }
 
-function Line({ one, filter, children }: { one: PastEvent; filter: Filter; children?: ReactNode }) {
-  const { t, said, time, fullTime } = useWords()
-  const clusters = usePicture().clusters
-  const event = one.event
+function EventRow({
+  entry,
+  onFilter,
+  children,
+}: {
+  entry: PastEvent
+  onFilter: FilterHandler
+  children?: ReactNode
+}) {
+  const { t, localize, time, fullTime } = useI18n()
+  const clusters = useSnapshot().clusters
+  const event = entry.event
   if (!event) return null
-  const { health, Icon } = GRADES[event.type as keyof typeof GRADES] ?? GRADES.Normal
-  const about = event.regarding
-  const group = about?.kind === 'Group' ? about.name : about?.group
+  const { health, Icon } = SEVERITIES[event.type as keyof typeof SEVERITIES] ?? SEVERITIES.Normal
+  const subject = event.regarding
+  const group = subject?.kind === 'Group' ? subject.name : subject?.group
   const values: [string, string | undefined, string?][] = [
-    ['cluster', clusters.size > 1 ? one.cluster : undefined, clusters.get(one.cluster)?.name],
+    ['cluster', clusters.size > 1 ? entry.cluster : undefined, clusters.get(entry.cluster)?.name],
     ['group', group],
     ['node', event.node],
     ['person', /^(controller|agent\/.*|)$/.test(event.actor) ? undefined : event.actor],
@@ -87,13 +103,13 @@ function Line({ one, filter, children }: { one: PastEvent; filter: Filter; child
         type="button"
         className={classes.grade}
         aria-label={t('past.only', { value: t(`event.${event.type || 'Normal'}`) })}
-        onClick={() => filter('grade', event.type)}
+        onClick={() => onFilter('grade', event.type)}
       >
         <Icon size={16} color="var(--health)" aria-hidden />
       </button>
       <time title={fullTime(event.time)}>{time(event.time)}</time>
       <div>
-        <span>{said(event.message)}</span>
+        <span>{localize(event.message)}</span>
         {children}
         <span className={classes.values}>
           {values.map(
@@ -103,20 +119,20 @@ function Line({ one, filter, children }: { one: PastEvent; filter: Filter; child
                   key={field}
                   type="button"
                   title={t('past.only', { value: name ?? value })}
-                  onClick={() => filter(field, value)}
+                  onClick={() => onFilter(field, value)}
                 >
                   {name ?? value}
                 </button>
               ),
           )}
         </span>
-        {one.advice && <p className={classes.advice}>{named(said(one.advice), one)}</p>}
-        {(event.type !== 'Normal' || one.acknowledged) && (
-          <Acknowledge
-            cluster={one.cluster}
+        {entry.advice && <p className={classes.advice}>{fillAdvice(localize(entry.advice), entry)}</p>}
+        {(event.type !== 'Normal' || entry.acknowledged) && (
+          <AcknowledgeButton
+            cluster={entry.cluster}
             event={event.metadata?.name}
-            by={one.acknowledged}
-            may={rightsOf(clusters.get(one.cluster)?.role || undefined).operate}
+            acknowledgement={entry.acknowledged}
+            allowed={getPermissions(clusters.get(entry.cluster)?.role || undefined).operate}
           />
         )}
       </div>

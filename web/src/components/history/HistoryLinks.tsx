@@ -1,15 +1,15 @@
 import { Link } from 'wouter'
-import { useWords } from '../../i18n/format'
+import { useI18n } from '../../i18n/format'
 
 /** From a group, `cluster/group`, to all that is kept of it. */
-export function Before({ of }: { of: string }) {
-  const { t } = useWords()
+export function HistoryLinks({ groupKey }: { groupKey: string }) {
+  const { t } = useI18n()
   return (
     <nav className="row small" aria-label={t('past.before')}>
-      <Link className="link" href={`/events?find=${encodeURIComponent(`group:${of}`)}`}>
+      <Link className="link" href={`/events?find=${encodeURIComponent(`group:${groupKey}`)}`}>
         {t('past.allEvents')}
       </Link>
-      <Link className="link" href={`/moves?group=${encodeURIComponent(of)}`}>
+      <Link className="link" href={`/moves?group=${encodeURIComponent(groupKey)}`}>
         {t('menu.moves')}
       </Link>
     </nav>

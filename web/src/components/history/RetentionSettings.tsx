@@ -1,26 +1,26 @@
 import { Button, NumberInput, Popover } from '@mantine/core'
 import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query'
 import { useState } from 'react'
-import { ask } from '../../api/client'
+import { rpc } from '../../api/client'
 import { Past } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
+import { useI18n } from '../../i18n/format'
 import { useVisitor } from '../../state/visitor'
 
 /** For how long events are kept, and what that costs. Administrators may change it. */
-export function Kept() {
-  const { t, said, bytes, number, fullTime } = useWords()
+export function RetentionSettings() {
+  const { t, localize, bytes, number, fullTime } = useI18n()
   const { administrator } = useVisitor()
-  const queries = useQueryClient()
-  const { data } = useQuery({ queryKey: ['past', 'kept'], queryFn: () => ask(Past.method.kept, {}) })
+  const queryClient = useQueryClient()
+  const { data } = useQuery({ queryKey: ['past', 'kept'], queryFn: () => rpc(Past.method.kept, {}) })
   const [days, setDays] = useState<number | string>('')
-  const keep = useMutation({
-    mutationFn: () => ask(Past.method.keep, { days: Number(days) }),
-    onSuccess: (now) => queries.setQueryData(['past', 'kept'], now),
+  const mutation = useMutation({
+    mutationFn: () => rpc(Past.method.keep, { days: Number(days) }),
+    onSuccess: (retention) => queryClient.setQueryData(['past', 'kept'], retention),
   })
   if (!data) return null
-  const lasted = data.since ? Math.max(1, (Date.now() / 1000 - Number(data.since.seconds)) / 86_400) : 1
-  const wanted = Number(days || data.days)
-  const cost = (Number(data.bytes) / lasted) * wanted
+  const storedDays = data.since ? Math.max(1, (Date.now() / 1000 - Number(data.since.seconds)) / 86_400) : 1
+  const desiredDays = Number(days || data.days)
+  const estimatedBytes = (Number(data.bytes) / storedDays) * desiredDays
   return (
     <Popover position="bottom-end" width={300} withArrow>
       <Popover.Target>
@@ -33,7 +33,7 @@ export function Kept() {
           className="stack"
           onSubmit={(event) => {
             event.preventDefault()
-            keep.mutate()
+            mutation.mutate()
           }}
         >
           <p className="small">
@@ -51,10 +51,12 @@ export function Kept() {
                 max={3650}
                 value={days || data.days}
                 onChange={setDays}
-                error={keep.error && said(keep.error.message)}
+                error={mutation.error && localize(mutation.error.message)}
               />
-              <p className="quiet small">{t('past.cost', { count: wanted, size: bytes(cost) })}</p>
-              <Button type="submit" loading={keep.isPending} disabled={wanted === data.days}>
+              <p className="quiet small">
+                {t('past.cost', { count: desiredDays, size: bytes(estimatedBytes) })}
+              </p>
+              <Button type="submit" loading={mutation.isPending} disabled={desiredDays === data.days}>
                 {t('past.keep')}
               </Button>
             </>

@@ -13,22 +13,22 @@ export interface Point {
   y: number
 }
 
-export interface Places {
+export interface FlowLayout {
   readonly steps: ReadonlyMap<string, Point>
   /** Corners of each arrow, which leads around the steps between. */
   readonly arrows: ReadonlyMap<string, readonly Point[]>
 }
 
-const NOWHERE: Places = { steps: new Map(), arrows: new Map() }
+const EMPTY_LAYOUT: FlowLayout = { steps: new Map(), arrows: new Map() }
 const elk = new ELK()
 
-async function arranged(steps: readonly Manifest[], down: boolean): Promise<Places> {
-  const names = new Set(steps.map((one) => one.metadata.name))
+async function computeLayout(steps: readonly Manifest[], vertical: boolean): Promise<FlowLayout> {
+  const names = new Set(steps.map((step) => step.metadata.name))
   const graph: ElkNode = {
     id: 'flow',
     layoutOptions: {
       'elk.algorithm': 'layered',
-      'elk.direction': down ? 'DOWN' : 'RIGHT',
+      'elk.direction': vertical ? 'DOWN' : 'RIGHT',
       'elk.layered.spacing.nodeNodeBetweenLayers': '70',
       'elk.spacing.nodeNode': '24',
       'elk.spacing.edgeNode': '20',
@@ -40,17 +40,17 @@ async function arranged(steps: readonly Manifest[], down: boolean): Promise<Plac
       height: HEIGHT,
       layoutOptions: { 'elk.portConstraints': 'FIXED_POS' },
       ports: [
-        { id: `${id} in`, ...(down ? { x: WIDTH / 2, y: 0 } : { x: 0, y: HEIGHT / 2 }) },
-        { id: `${id} out`, ...(down ? { x: WIDTH / 2, y: HEIGHT } : { x: WIDTH, y: HEIGHT / 2 }) },
+        { id: `${id} in`, ...(vertical ? { x: WIDTH / 2, y: 0 } : { x: 0, y: HEIGHT / 2 }) },
+        { id: `${id} out`, ...(vertical ? { x: WIDTH / 2, y: HEIGHT } : { x: WIDTH, y: HEIGHT / 2 }) },
       ],
     })),
-    edges: steps.flatMap((one) =>
-      ((one.spec.after ?? []) as string[])
-        .filter((before) => names.has(before))
-        .map((before) => ({
-          id: `${before} ${one.metadata.name}`,
-          sources: [`${before} out`],
-          targets: [`${one.metadata.name} in`],
+    edges: steps.flatMap((step) =>
+      ((step.spec.after ?? []) as string[])
+        .filter((dependency) => names.has(dependency))
+        .map((dependency) => ({
+          id: `${dependency} ${step.metadata.name}`,
+          sources: [`${dependency} out`],
+          targets: [`${step.metadata.name} in`],
         })),
     ),
   }
@@ -60,23 +60,23 @@ async function arranged(steps: readonly Manifest[], down: boolean): Promise<Plac
     arrows: new Map(
       edges.map(({ id, sections = [] }) => [
         id,
-        sections.flatMap((one) => [one.startPoint, ...(one.bendPoints ?? []), one.endPoint]),
+        sections.flatMap((section) => [section.startPoint, ...(section.bendPoints ?? []), section.endPoint]),
       ]),
     ),
   }
 }
 
 /** Anew whenever a step or an arrow comes or goes. */
-export function usePlaces(steps: readonly Manifest[], down: boolean): Places {
-  const [places, setPlaces] = useState(NOWHERE)
-  const shape = steps.map((one) => `${one.metadata.name}<${(one.spec.after ?? []).join()}`).join(' ')
+export function useFlowLayout(steps: readonly Manifest[], vertical: boolean): FlowLayout {
+  const [layout, setLayout] = useState(EMPTY_LAYOUT)
+  const graphKey = steps.map((step) => `${step.metadata.name}<${(step.spec.after ?? []).join()}`).join(' ')
   // biome-ignore lint/correctness/useExhaustiveDependencies: other settings move nothing
   useEffect(() => {
-    let late = false
-    arranged(steps, down).then((found) => late || setPlaces(found))
+    let canceled = false
+    computeLayout(steps, vertical).then((computed) => canceled || setLayout(computed))
     return () => {
-      late = true
+      canceled = true
     }
-  }, [shape, down])
-  return places
+  }, [graphKey, vertical])
+  return layout
 }

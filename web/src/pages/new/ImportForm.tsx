@@ -1,43 +1,43 @@
 import { Alert, Button, FileButton, MultiSelect, Textarea, TextInput } from '@mantine/core'
 import { useMutation, useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
-import { ask } from '../../api/client'
+import { rpc } from '../../api/client'
 import { Panel } from '../../components/Panel'
-import { freshDraft } from '../../form/draft'
+import { createNewDraft } from '../../form/draft'
 import type { Manifest } from '../../form/manifests'
 import { Review } from '../../form/Review'
-import { productOf } from '../../form/wizard'
+import { detectProduct } from '../../form/wizard'
 import { Manifests } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
+import { useI18n } from '../../i18n/format'
 import type { Cluster } from '../../state/snapshot'
-import { Done } from './CreatedGroups'
-import { runners } from './Wizard'
+import { CreatedGroups } from './CreatedGroups'
+import { getEligibleNodes } from './Wizard'
 
 const MONOSPACE = { input: { fontFamily: 'var(--mantine-font-family-monospace)', fontSize: 13 } }
 
 /** Settings of HA_SYS or keepalived, what they become, and what has to be filled in. */
-export function Import({ cluster }: { cluster: Cluster }) {
-  const { t, said } = useWords()
+export function ImportForm({ cluster }: { cluster: Cluster }) {
+  const { t, localize } = useI18n()
   const [text, setText] = useState('')
-  const [nodes, setNodes] = useState(runners(cluster))
+  const [nodes, setNodes] = useState(getEligibleNodes(cluster))
   const [group, setGroup] = useState('')
-  const [made, setMade] = useState('')
-  const [done, setDone] = useState<string[]>([])
-  const product = productOf(text)
-  const translating = useMutation({
-    mutationFn: () => ask(Manifests.method.translate, { text, product, nodes, group }),
-    onSuccess: (answer) => setMade(answer.manifest?.yaml ?? ''),
+  const [yaml, setYaml] = useState('')
+  const [createdGroups, setCreatedGroups] = useState<string[]>([])
+  const product = detectProduct(text)
+  const translation = useMutation({
+    mutationFn: () => rpc(Manifests.method.translate, { text, product, nodes, group }),
+    onSuccess: (response) => setYaml(response.manifest?.yaml ?? ''),
   })
-  const read = useQuery({
-    queryKey: ['manifest', made],
-    queryFn: () => ask(Manifests.method.read, { text: made }),
-    enabled: made.trim() !== '',
+  const parsed = useQuery({
+    queryKey: ['manifest', yaml],
+    queryFn: () => rpc(Manifests.method.read, { text: yaml }),
+    enabled: yaml.trim() !== '',
     retry: false,
   })
-  const items: Manifest[] = read.data?.json ? JSON.parse(read.data.json) : []
-  const groups = items.filter((one) => one.kind === 'Group').map((one) => one.metadata.name)
-  const taken = groups.filter((one) => cluster.groups.has(one))
-  if (done.length) return <Done cluster={cluster} groups={done} />
+  const items: Manifest[] = parsed.data?.json ? JSON.parse(parsed.data.json) : []
+  const groups = items.filter((item) => item.kind === 'Group').map((item) => item.metadata.name)
+  const taken = groups.filter((name) => cluster.groups.has(name))
+  if (createdGroups.length) return <CreatedGroups cluster={cluster} groups={createdGroups} />
   return (
     <div className="stack">
       <Panel
@@ -67,7 +67,7 @@ export function Import({ cluster }: { cluster: Cluster }) {
           <MultiSelect
             label={t('new.nodes')}
             description={t('new.nodesHint')}
-            data={runners(cluster)}
+            data={getEligibleNodes(cluster)}
             value={nodes}
             onChange={setNodes}
           />
@@ -80,45 +80,45 @@ export function Import({ cluster }: { cluster: Cluster }) {
               onChange={(event) => setGroup(event.currentTarget.value.trim().toLowerCase())}
             />
           )}
-          {translating.error && <Alert color="red">{said(translating.error.message)}</Alert>}
+          {translation.error && <Alert color="red">{localize(translation.error.message)}</Alert>}
           <Button
-            onClick={() => translating.mutate()}
-            loading={translating.isPending}
+            onClick={() => translation.mutate()}
+            loading={translation.isPending}
             disabled={!text.trim() || !nodes.length}
           >
             {t('new.translate')}
           </Button>
         </div>
       </Panel>
-      {translating.data && (
+      {translation.data && (
         <>
-          <Lines title={t('new.left')} lines={translating.data.left} />
-          <Lines title={t('new.notes')} lines={translating.data.notes} />
+          <MessageList title={t('new.left')} lines={translation.data.left} />
+          <MessageList title={t('new.notes')} lines={translation.data.notes} />
           <Panel title={t('new.becomes')}>
             <Textarea
               aria-label={t('new.becomes')}
               description={t('new.becomesHint')}
-              value={made}
-              onChange={(event) => setMade(event.currentTarget.value)}
+              value={yaml}
+              onChange={(event) => setYaml(event.currentTarget.value)}
               autosize
               minRows={8}
               maxRows={30}
               spellCheck={false}
               styles={MONOSPACE}
             />
-            {read.error && <p className="warn">{said(read.error.message)}</p>}
-            {read.data?.faults.map(({ line, fault }) => (
+            {parsed.error && <p className="warn">{localize(parsed.error.message)}</p>}
+            {parsed.data?.faults.map(({ line, fault }) => (
               <p key={`${line} ${fault?.field}`} className="warn small">
-                {t('new.line', { line })}: {fault?.field} {said(fault?.message ?? '')}
+                {t('new.line', { line })}: {fault?.field} {localize(fault?.message ?? '')}
               </p>
             ))}
             {taken.length > 0 && <p className="warn">{t('new.takenNames', { names: taken.join(', ') })}</p>}
           </Panel>
           <Review
-            draft={freshDraft(cluster.id, taken.length ? [] : items)}
+            draft={createNewDraft(cluster.id, taken.length ? [] : items)}
             active=""
-            show={() => {}}
-            saved={() => setDone(groups)}
+            onFaults={() => {}}
+            onSaved={() => setCreatedGroups(groups)}
           />
         </>
       )}
@@ -126,14 +126,14 @@ export function Import({ cluster }: { cluster: Cluster }) {
   )
 }
 
-function Lines({ title, lines }: { title: string; lines: readonly string[] }) {
-  const { said } = useWords()
+function MessageList({ title, lines }: { title: string; lines: readonly string[] }) {
+  const { localize } = useI18n()
   if (!lines.length) return null
   return (
     <Panel title={title}>
       <ul className="small">
         {lines.map((line) => (
-          <li key={line}>{said(line)}</li>
+          <li key={line}>{localize(line)}</li>
         ))}
       </ul>
     </Panel>

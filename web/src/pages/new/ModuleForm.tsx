@@ -1,11 +1,11 @@
 import { Alert, Button, MultiSelect, Select, Switch, TextInput } from '@mantine/core'
 import { useMutation, useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
-import { ask } from '../../api/client'
-import { Command } from '../../components/CodeBlock'
+import { rpc } from '../../api/client'
+import { CodeBlock } from '../../components/CodeBlock'
 import { Panel } from '../../components/Panel'
-import { Awaited } from '../../components/WaitForGroups'
-import { freshDraft } from '../../form/draft'
+import { WaitForGroups } from '../../components/WaitForGroups'
+import { createNewDraft } from '../../form/draft'
 import type { Manifest } from '../../form/manifests'
 import { Review } from '../../form/Review'
 import {
@@ -14,68 +14,70 @@ import {
   Modules as ModuleService,
   type Question,
 } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
-import { useRights } from '../../state/permissions'
+import { useI18n } from '../../i18n/format'
+import { usePermissions } from '../../state/permissions'
 import type { Cluster } from '../../state/snapshot'
-import { Done } from './CreatedGroups'
-import { runners } from './Wizard'
+import { CreatedGroups } from './CreatedGroups'
+import { getEligibleNodes } from './Wizard'
 
 type Answers = Record<string, string>
 
 /** Is the question asked, after these answers? As hasys/modules/module.py has it. */
-const holds = (one: Question, answers: Answers) =>
-  Object.entries(one.when).every(([name, wanted]) =>
-    wanted === '*' ? !!answers[name] : wanted.split(',').includes(answers[name] ?? ''),
+const isQuestionActive = (question: Question, answers: Answers) =>
+  Object.entries(question.when).every(([name, expected]) =>
+    expected === '*' ? !!answers[name] : expected.split(',').includes(answers[name] ?? ''),
   )
 
 /** What stands in the form when a module is chosen: an address that was typed for another one still fits. */
-const begun = (module: Module | undefined, answers: Answers): Answers =>
+const getInitialAnswers = (module: Module | undefined, answers: Answers): Answers =>
   Object.fromEntries(
-    module?.questions.map((one) => [
-      one.name,
-      (one.type === 'address' && answers[one.name]) || (one.found ? '' : one.default),
+    module?.questions.map((question) => [
+      question.name,
+      (question.type === 'address' && answers[question.name]) || (question.found ? '' : question.default),
     ]) ?? [],
   )
 
 /** A service, its questions, the command that protects it, and then its start. */
-export function Modules({ cluster }: { cluster: Cluster }) {
-  const { t, said, language } = useWords()
+export function ModuleForm({ cluster }: { cluster: Cluster }) {
+  const { t, localize, language } = useI18n()
   const [name, setName] = useState<string | null>(null)
   const [answers, setAnswers] = useState<Answers>({})
-  const [nodes, setNodes] = useState(runners(cluster))
+  const [nodes, setNodes] = useState(getEligibleNodes(cluster))
   const [group, setGroup] = useState('')
-  const [done, setDone] = useState('')
-  const all = useQuery({ queryKey: ['modules'], queryFn: () => ask(ModuleService.method.list, {}) })
-  const modules = all.data?.modules ?? []
-  const module = modules.find((one) => one.name === name)
-  const making = useMutation({
+  const [createdGroup, setCreatedGroup] = useState('')
+  const modulesQuery = useQuery({ queryKey: ['modules'], queryFn: () => rpc(ModuleService.method.list, {}) })
+  const modules = modulesQuery.data?.modules ?? []
+  const module = modules.find((candidate) => candidate.name === name)
+  const generation = useMutation({
     mutationFn: async () => {
-      const made = await ask(ModuleService.method.make, { module: name ?? '', group, nodes, answers })
-      const read = made.text ? await ask(Manifests.method.read, { text: made.text }) : undefined
-      return { made, items: read?.json ? (JSON.parse(read.json) as Manifest[]) : [] }
+      const generated = await rpc(ModuleService.method.make, { module: name ?? '', group, nodes, answers })
+      const parsed = generated.text ? await rpc(Manifests.method.read, { text: generated.text }) : undefined
+      return { generated, items: parsed?.json ? (JSON.parse(parsed.json) as Manifest[]) : [] }
     },
   })
-  const own = (texts: Record<string, string>) => texts[language] ?? texts.en ?? ''
-  const choose = (next: string | null) => {
-    const found = modules.find((one) => one.name === next)
+  const pickLanguage = (texts: Record<string, string>) => texts[language] ?? texts.en ?? ''
+  const selectModule = (next: string | null) => {
+    const selected = modules.find((candidate) => candidate.name === next)
     setName(next)
     if (!group || group === name) setGroup(next ?? '')
-    setAnswers(begun(found, answers))
-    making.reset()
+    setAnswers(getInitialAnswers(selected, answers))
+    generation.reset()
   }
-  const rights = useRights(cluster.id)
-  const made = making.data?.made
+  const permissions = usePermissions(cluster.id)
+  const generated = generation.data?.generated
   const taken = cluster.groups.has(group)
-  if (done)
+  if (createdGroup)
     return (
       <>
-        <Done cluster={cluster} groups={[done]} />
-        {made && own(made.notes) && <p className="small">{own(made.notes)}</p>}
+        <CreatedGroups cluster={cluster} groups={[createdGroup]} />
+        {generated && pickLanguage(generated.notes) && (
+          <p className="small">{pickLanguage(generated.notes)}</p>
+        )}
       </>
     )
-  const set = (question: string, answer: string) => {
+  const setAnswer = (question: string, answer: string) => {
     setAnswers({ ...answers, [question]: answer })
-    making.reset()
+    generation.reset()
   }
   return (
     <div className="stack">
@@ -84,63 +86,74 @@ export function Modules({ cluster }: { cluster: Cluster }) {
           <Select
             aria-label={t('new.module')}
             placeholder={t('new.moduleNone')}
-            data={modules.map((one) => ({ value: one.name, label: own(one.title) }))}
+            data={modules.map((option) => ({ value: option.name, label: pickLanguage(option.title) }))}
             value={name}
-            onChange={choose}
+            onChange={selectModule}
             searchable
           />
           {module && (
             <>
-              {own(module.about) && <p className="small">{own(module.about)}</p>}
+              {pickLanguage(module.about) && <p className="small">{pickLanguage(module.about)}</p>}
               <TextInput
                 label={t('new.group')}
                 value={group}
                 onChange={(event) => {
                   setGroup(event.currentTarget.value.trim().toLowerCase())
-                  making.reset()
+                  generation.reset()
                 }}
                 error={taken && t('new.taken')}
                 autoComplete="off"
               />
-              <Asked module={module} answers={answers} set={set} own={own} faults={made?.faults ?? {}} />
+              <ModuleQuestions
+                module={module}
+                answers={answers}
+                onAnswer={setAnswer}
+                pickLanguage={pickLanguage}
+                faults={generated?.faults ?? {}}
+              />
               <MultiSelect
                 label={t('new.nodes')}
                 description={t('new.nodesData')}
-                data={runners(cluster)}
+                data={getEligibleNodes(cluster)}
                 value={nodes}
                 onChange={(next) => {
                   setNodes(next)
-                  making.reset()
+                  generation.reset()
                 }}
               />
-              {making.error && <Alert color="red">{said(making.error.message)}</Alert>}
-              <Button onClick={() => making.mutate()} loading={making.isPending} disabled={taken}>
+              {generation.error && <Alert color="red">{localize(generation.error.message)}</Alert>}
+              <Button onClick={() => generation.mutate()} loading={generation.isPending} disabled={taken}>
                 {t('new.make')}
               </Button>
             </>
           )}
         </div>
       </Panel>
-      {made?.command && (
+      {generated?.command && (
         <Panel title={t('new.onServer')}>
-          <Command about={t('new.moduleHint', { node: nodes[0] })} text={made.command} />
-          <Awaited key={group} cluster={cluster.id} groups={[group]} made={() => setDone(group)} />
+          <CodeBlock description={t('new.moduleHint', { node: nodes[0] })} text={generated.command} />
+          <WaitForGroups
+            key={group}
+            cluster={cluster.id}
+            groups={[group]}
+            onCreated={() => setCreatedGroup(group)}
+          />
         </Panel>
       )}
-      {made?.text && rights.edit && (
+      {generated?.text && permissions.edit && (
         <>
           <Panel title={t('new.here')}>
-            {made.before.length > 0 ? (
-              <Command about={t('new.before')} text={made.before.join('\n')} />
+            {generated.before.length > 0 ? (
+              <CodeBlock description={t('new.before')} text={generated.before.join('\n')} />
             ) : (
               <p>{t('new.nothingBefore')}</p>
             )}
           </Panel>
           <Review
-            draft={freshDraft(cluster.id, making.data?.items ?? [])}
+            draft={createNewDraft(cluster.id, generation.data?.items ?? [])}
             active=""
-            show={() => {}}
-            saved={() => setDone(group)}
+            onFaults={() => {}}
+            onSaved={() => setCreatedGroup(group)}
           />
         </>
       )}
@@ -148,55 +161,58 @@ export function Modules({ cluster }: { cluster: Cluster }) {
   )
 }
 
-function Asked({
+function ModuleQuestions({
   module,
   answers,
-  set,
-  own,
+  onAnswer,
+  pickLanguage,
   faults,
 }: {
   module: Module
   answers: Answers
-  set: (question: string, answer: string) => void
-  own: (texts: Record<string, string>) => string
+  onAnswer: (question: string, answer: string) => void
+  pickLanguage: (texts: Record<string, string>) => string
   faults: Record<string, string>
 }) {
-  const { t, said } = useWords()
+  const { t, localize } = useI18n()
   return module.questions
-    .filter((one) => holds(one, answers))
-    .map((one) => {
-      const told = { label: own(one.title), description: own(one.help) || undefined }
-      const error = said(faults[one.name] ?? '') || undefined
-      const value = answers[one.name] ?? ''
-      if (one.type === 'flag')
+    .filter((question) => isQuestionActive(question, answers))
+    .map((question) => {
+      const labelProps = {
+        label: pickLanguage(question.title),
+        description: pickLanguage(question.help) || undefined,
+      }
+      const error = localize(faults[question.name] ?? '') || undefined
+      const value = answers[question.name] ?? ''
+      if (question.type === 'flag')
         return (
           <Switch
-            key={one.name}
-            {...told}
+            key={question.name}
+            {...labelProps}
             checked={value === 'yes'}
-            onChange={(event) => set(one.name, event.currentTarget.checked ? 'yes' : 'no')}
+            onChange={(event) => onAnswer(question.name, event.currentTarget.checked ? 'yes' : 'no')}
           />
         )
-      if (one.type === 'choice')
+      if (question.type === 'choice')
         return (
           <Select
-            key={one.name}
-            {...told}
-            data={one.of}
+            key={question.name}
+            {...labelProps}
+            data={question.of}
             value={value}
-            onChange={(next) => next && set(one.name, next)}
+            onChange={(next) => next && onAnswer(question.name, next)}
             allowDeselect={false}
             error={error}
           />
         )
       return (
         <TextInput
-          key={one.name}
-          {...told}
+          key={question.name}
+          {...labelProps}
           value={value}
-          onChange={(event) => set(one.name, event.currentTarget.value)}
+          onChange={(event) => onAnswer(question.name, event.currentTarget.value)}
           error={error}
-          placeholder={one.found ? t('new.found') : undefined}
+          placeholder={question.found ? t('new.found') : undefined}
           autoComplete="off"
           spellCheck={false}
         />

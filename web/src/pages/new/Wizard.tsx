@@ -1,42 +1,43 @@
 import { Autocomplete, MultiSelect, NumberInput, SegmentedControl, Switch, TextInput } from '@mantine/core'
 import { useState } from 'react'
-import { Command } from '../../components/CodeBlock'
+import { CodeBlock } from '../../components/CodeBlock'
 import { Panel } from '../../components/Panel'
-import { Awaited } from '../../components/WaitForGroups'
-import { freshDraft } from '../../form/draft'
+import { WaitForGroups } from '../../components/WaitForGroups'
+import { createNewDraft } from '../../form/draft'
 import { type Faults, Review } from '../../form/Review'
 import { useInventories } from '../../form/suggestions'
-import { sentencesOf } from '../../form/summary'
-import { type Answers, beginning, NOTHING } from '../../form/wizard'
-import { useWords } from '../../i18n/format'
+import { summarizeManifest } from '../../form/summary'
+import { buildManifests, DEFAULT_ANSWERS, type WizardAnswers } from '../../form/wizard'
+import { useI18n } from '../../i18n/format'
 import type { Cluster } from '../../state/snapshot'
-import { Done } from './CreatedGroups'
+import { CreatedGroups } from './CreatedGroups'
 
 /** Who may run it; the preferred ones first. */
-export const runners = (cluster: Cluster) =>
-  [...cluster.nodes.values()].filter((one) => one.role !== 'Witness').map((one) => one.name)
+export const getEligibleNodes = (cluster: Cluster) =>
+  [...cluster.nodes.values()].filter((node) => node.role !== 'Witness').map((node) => node.name)
 
-export function Questions({ cluster }: { cluster: Cluster }) {
-  const { t, said } = useWords()
-  const members = runners(cluster)
-  const [answers, setAnswers] = useState<Answers>({ ...NOTHING, nodes: members })
+export function Wizard({ cluster }: { cluster: Cluster }) {
+  const { t, localize } = useI18n()
+  const members = getEligibleNodes(cluster)
+  const [answers, setAnswers] = useState<WizardAnswers>({ ...DEFAULT_ANSWERS, nodes: members })
   const [faults, setFaults] = useState<Faults>(new Map())
-  const [disk, setDisk] = useState(false)
-  const [done, setDone] = useState('')
+  const [hasDisk, setHasDisk] = useState(false)
+  const [createdGroup, setCreatedGroup] = useState('')
   const inventories = useInventories(cluster.id, members)
-  const set = (change: Partial<Answers>) => setAnswers({ ...answers, ...change })
-  if (done) return <Done cluster={cluster} groups={[done]} />
-  const { name, runs } = answers
+  const update = (change: Partial<WizardAnswers>) => setAnswers({ ...answers, ...change })
+  if (createdGroup) return <CreatedGroups cluster={cluster} groups={[createdGroup]} />
+  const { name, serviceType } = answers
   const taken = cluster.groups.has(name)
-  const items = name && !taken ? beginning(answers) : []
-  const wrong = (kind: string, word: string, field: string) => {
-    const found = faults.get(`${kind}/${word ? `${name}-${word}` : name}`)?.get(field)
-    return found && said(found)
+  const items = name && !taken ? buildManifests(answers) : []
+  const getFault = (kind: string, suffix: string, field: string) => {
+    const fault = faults.get(`${kind}/${suffix ? `${name}-${suffix}` : name}`)?.get(field)
+    return fault && localize(fault)
   }
-  const offer = <T,>(pick: (one: (typeof inventories)[number]) => T[]) => [
+  const suggest = <T,>(pick: (inventory: (typeof inventories)[number]) => T[]) => [
     ...new Set(inventories.flatMap(pick)),
   ]
-  const choice = (words: string[]) => words.map((one) => ({ value: one, label: t(`new.${one}`) }))
+  const toOptions = (values: string[]) =>
+    values.map((option) => ({ value: option, label: t(`new.${option}`) }))
   return (
     <div className="stack">
       <Panel title={t('new.what')}>
@@ -46,37 +47,37 @@ export function Questions({ cluster }: { cluster: Cluster }) {
             description={t('settings.nameHint')}
             placeholder="web"
             value={name}
-            onChange={(event) => set({ name: event.currentTarget.value.trim().toLowerCase() })}
-            error={taken ? t('new.taken') : wrong('Group', '', 'metadata.name')}
+            onChange={(event) => update({ name: event.currentTarget.value.trim().toLowerCase() })}
+            error={taken ? t('new.taken') : getFault('Group', '', 'metadata.name')}
             autoComplete="off"
             spellCheck={false}
           />
           <SegmentedControl
             aria-label={t('new.what')}
-            data={choice(['unit', 'program', 'database'])}
-            value={runs}
-            onChange={(next) => set({ runs: next as Answers['runs'] })}
+            data={toOptions(['unit', 'program', 'database'])}
+            value={serviceType}
+            onChange={(next) => update({ serviceType: next as WizardAnswers['serviceType'] })}
           />
-          {runs === 'unit' && (
+          {serviceType === 'unit' && (
             <Autocomplete
               label={t('new.unitName')}
               description={t('new.unitHint')}
               placeholder="nginx.service"
-              data={offer((one) => one.units.map((unit) => unit.name)).sort()}
+              data={suggest((inventory) => inventory.units.map((unit) => unit.name)).sort()}
               limit={30}
               value={answers.unit}
-              onChange={(unit) => set({ unit })}
-              error={wrong('SystemdUnit', 'service', 'spec.unit')}
+              onChange={(unit) => update({ unit })}
+              error={getFault('SystemdUnit', 'service', 'spec.unit')}
             />
           )}
-          {runs === 'program' && (
+          {serviceType === 'program' && (
             <TextInput
               label={t('settings.command')}
               description={t('new.programHint')}
               placeholder="nginx -g 'daemon off;'"
               value={answers.command}
-              onChange={(event) => set({ command: event.currentTarget.value })}
-              error={wrong('Application', 'app', 'spec.run.command')}
+              onChange={(event) => update({ command: event.currentTarget.value })}
+              error={getFault('Application', 'app', 'spec.run.command')}
               autoComplete="off"
               spellCheck={false}
             />
@@ -90,33 +91,35 @@ export function Questions({ cluster }: { cluster: Cluster }) {
             description={t('new.addressHint')}
             placeholder="192.0.2.100/24"
             value={answers.address}
-            onChange={(event) => set({ address: event.currentTarget.value.trim() })}
-            error={wrong('VirtualIP', 'ip', 'spec.address') ?? wrong('VirtualIP', 'ip', 'spec.interface')}
+            onChange={(event) => update({ address: event.currentTarget.value.trim() })}
+            error={
+              getFault('VirtualIP', 'ip', 'spec.address') ?? getFault('VirtualIP', 'ip', 'spec.interface')
+            }
             autoComplete="off"
           />
-          {runs !== 'database' && (
+          {serviceType !== 'database' && (
             <MultiSelect
               label={t('new.nodes')}
               description={t('new.nodesHint')}
               data={members}
               value={[...answers.nodes]}
-              onChange={(nodes) => set({ nodes })}
-              error={wrong('Group', '', 'spec.nodes')}
+              onChange={(nodes) => update({ nodes })}
+              error={getFault('Group', '', 'spec.nodes')}
             />
           )}
         </div>
       </Panel>
-      {runs === 'database' ? (
+      {serviceType === 'database' ? (
         <Panel title={t('new.onServer')}>
-          <Command
-            about={t('new.databaseHint')}
+          <CodeBlock
+            description={t('new.databaseHint')}
             text={`hasys new postgresql --group ${name || 'db'} --address ${answers.address || '192.0.2.100/24'} --apply`}
           />
-          <Awaited
+          <WaitForGroups
             key={name}
             cluster={cluster.id}
             groups={[name || 'db']}
-            made={() => setDone(name || 'db')}
+            onCreated={() => setCreatedGroup(name || 'db')}
           />
         </Panel>
       ) : (
@@ -125,30 +128,30 @@ export function Questions({ cluster }: { cluster: Cluster }) {
             <div className="stack">
               <Switch
                 label={t('new.disk')}
-                checked={disk}
+                checked={hasDisk}
                 onChange={(event) => {
-                  setDisk(event.currentTarget.checked)
-                  set({ device: '', mountPoint: '' })
+                  setHasDisk(event.currentTarget.checked)
+                  update({ device: '', mountPoint: '' })
                 }}
               />
-              {disk && (
+              {hasDisk && (
                 <>
                   <Autocomplete
                     label={t('new.device')}
                     placeholder="/dev/disk/by-id/..."
-                    data={offer((one) =>
-                      one.disks.filter((found) => !found.mounted).map((found) => found.stable),
+                    data={suggest((inventory) =>
+                      inventory.disks.filter((disk) => !disk.mounted).map((disk) => disk.stable),
                     )}
                     value={answers.device}
-                    onChange={(device) => set({ device })}
-                    error={wrong('SharedDisk', 'disk', 'spec.device')}
+                    onChange={(device) => update({ device })}
+                    error={getFault('SharedDisk', 'disk', 'spec.device')}
                   />
                   <TextInput
                     label={t('new.mountPoint')}
                     placeholder="/srv/web"
                     value={answers.mountPoint}
-                    onChange={(event) => set({ mountPoint: event.currentTarget.value.trim() })}
-                    error={wrong('SharedDisk', 'disk', 'spec.mountPoint')}
+                    onChange={(event) => update({ mountPoint: event.currentTarget.value.trim() })}
+                    error={getFault('SharedDisk', 'disk', 'spec.mountPoint')}
                   />
                 </>
               )}
@@ -156,27 +159,27 @@ export function Questions({ cluster }: { cluster: Cluster }) {
                 <p className="small">{t('new.check')}</p>
                 <SegmentedControl
                   aria-label={t('new.check')}
-                  data={choice(['none', 'http', 'tcp'])}
-                  value={answers.checks}
-                  onChange={(next) => set({ checks: next as Answers['checks'] })}
+                  data={toOptions(['none', 'http', 'tcp'])}
+                  value={answers.checkType}
+                  onChange={(next) => update({ checkType: next as WizardAnswers['checkType'] })}
                 />
               </div>
-              {answers.checks === 'http' && (
+              {answers.checkType === 'http' && (
                 <TextInput
                   label="URL"
                   placeholder="http://127.0.0.1/"
                   value={answers.url}
-                  onChange={(event) => set({ url: event.currentTarget.value.trim() })}
-                  error={wrong('Monitor', 'answers', 'spec.http.url')}
+                  onChange={(event) => update({ url: event.currentTarget.value.trim() })}
+                  error={getFault('Monitor', 'answers', 'spec.http.url')}
                 />
               )}
-              {answers.checks === 'tcp' && (
+              {answers.checkType === 'tcp' && (
                 <NumberInput
                   label={t('new.port')}
                   value={answers.port}
                   min={1}
                   max={65535}
-                  onChange={(port) => set({ port: Number(port) })}
+                  onChange={(port) => update({ port: Number(port) })}
                 />
               )}
             </div>
@@ -184,20 +187,20 @@ export function Questions({ cluster }: { cluster: Cluster }) {
           {items.length > 0 && (
             <Panel title={t('settings.means')}>
               <ul>
-                {items.flatMap((one) =>
-                  sentencesOf(one, t).map((text) => <li key={one.metadata.name + text}>{text}</li>),
+                {items.flatMap((item) =>
+                  summarizeManifest(item, t).map((text) => <li key={item.metadata.name + text}>{text}</li>),
                 )}
               </ul>
             </Panel>
           )}
           <Review
             draft={{
-              ...freshDraft(cluster.id, items),
-              reset: async () => setAnswers({ ...NOTHING, nodes: members }),
+              ...createNewDraft(cluster.id, items),
+              reset: async () => setAnswers({ ...DEFAULT_ANSWERS, nodes: members }),
             }}
             active=""
-            show={setFaults}
-            saved={() => setDone(name)}
+            onFaults={setFaults}
+            onSaved={() => setCreatedGroup(name)}
           />
         </>
       )}

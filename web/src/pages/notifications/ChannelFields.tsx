@@ -1,32 +1,33 @@
 import { create } from '@bufbuild/protobuf'
 import { Anchor, NumberInput, PasswordInput, Select, SimpleGrid, TagsInput, TextInput } from '@mantine/core'
 import { type Contact, type Secret, SecretSchema } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
+import { useI18n } from '../../i18n/format'
 
-interface Fields {
-  way: Contact['way']
-  set: (way: Contact['way']) => void
+interface ChannelFieldsProps {
+  channel: Contact['way']
+  onChange: (channel: Contact['way']) => void
 }
 
 /** What only this way needs. */
-export function WayFields({ way, set }: Fields) {
-  const { t } = useWords()
-  const change = (changes: object) => set({ ...way, value: { ...way.value, ...changes } } as Contact['way'])
-  const server = (port: string) => {
-    if (way.case !== 'mail' && way.case !== 'syslog' && way.case !== 'trap') return null
+export function ChannelFields({ channel, onChange }: ChannelFieldsProps) {
+  const { t } = useI18n()
+  const update = (changes: object) =>
+    onChange({ ...channel, value: { ...channel.value, ...changes } } as Contact['way'])
+  const renderServerFields = (port: string) => {
+    if (channel.case !== 'mail' && channel.case !== 'syslog' && channel.case !== 'trap') return null
     return (
       <>
         <TextInput
           label={t('notifications.server')}
-          value={way.value.server}
-          onChange={(event) => change({ server: event.currentTarget.value.trim() })}
+          value={channel.value.server}
+          onChange={(event) => update({ server: event.currentTarget.value.trim() })}
           required
         />
         <NumberInput
           label={t('notifications.port')}
           placeholder={port}
-          value={way.value.port || ''}
-          onChange={(value) => change({ port: Number(value) || 0 })}
+          value={channel.value.port || ''}
+          onChange={(value) => update({ port: Number(value) || 0 })}
           min={1}
           max={65535}
           allowDecimal={false}
@@ -34,22 +35,22 @@ export function WayFields({ way, set }: Fields) {
       </>
     )
   }
-  switch (way.case) {
+  switch (channel.case) {
     case 'mail': {
-      const { security } = way.value
+      const { security } = channel.value
       const ports: Record<string, string> = { starttls: '587', tls: '465', none: '25' }
       return (
         <>
           <TagsInput
             label={t('notifications.recipients')}
             description={t('notifications.recipientsHint')}
-            value={way.value.recipients}
-            onChange={(recipients) => change({ recipients })}
+            value={channel.value.recipients}
+            onChange={(recipients) => update({ recipients })}
             acceptValueOnBlur
             splitChars={[',', ';']}
           />
           <SimpleGrid cols={{ base: 1, xs: 2 }}>
-            {server(ports[security] ?? '')}
+            {renderServerFields(ports[security] ?? '')}
             <Select
               label={t('notifications.security')}
               data={[
@@ -58,27 +59,27 @@ export function WayFields({ way, set }: Fields) {
                 { value: 'none', label: t('notifications.none') },
               ]}
               value={security}
-              onChange={(value) => value && change({ security: value })}
+              onChange={(value) => value && update({ security: value })}
               allowDeselect={false}
             />
             <TextInput
               label={t('notifications.sender')}
               placeholder="hasys <hasys@example.com>"
-              value={way.value.sender}
-              onChange={(event) => change({ sender: event.currentTarget.value })}
+              value={channel.value.sender}
+              onChange={(event) => update({ sender: event.currentTarget.value })}
               required
             />
             <TextInput
               label={t('notifications.user')}
               description={t('notifications.userHint')}
-              value={way.value.user}
-              onChange={(event) => change({ user: event.currentTarget.value })}
+              value={channel.value.user}
+              onChange={(event) => update({ user: event.currentTarget.value })}
               autoComplete="off"
             />
             <SecretInput
               label={t('notifications.password')}
-              secret={way.value.password}
-              set={(password) => change({ password })}
+              secret={channel.value.password}
+              onChange={(password) => update({ password })}
             />
           </SimpleGrid>
         </>
@@ -96,27 +97,27 @@ export function WayFields({ way, set }: Fields) {
               </Anchor>
             </>
           }
-          secret={way.value.url}
-          set={(url) => change({ url })}
+          secret={channel.value.url}
+          onChange={(url) => update({ url })}
           required
         />
       )
     case 'webhook':
       return (
         <>
-          <SecretInput label="URL" secret={way.value.url} set={(url) => change({ url })} required />
+          <SecretInput label="URL" secret={channel.value.url} onChange={(url) => update({ url })} required />
           <SecretInput
             label={t('notifications.key')}
             hint={t('notifications.keyHint')}
-            secret={way.value.key}
-            set={(key) => change({ key })}
+            secret={channel.value.key}
+            onChange={(key) => update({ key })}
           />
         </>
       )
     case 'syslog':
       return (
         <SimpleGrid cols={{ base: 1, xs: 3 }}>
-          {server(way.value.protocol === 'tls' ? '6514' : '514')}
+          {renderServerFields(channel.value.protocol === 'tls' ? '6514' : '514')}
           <Select
             label={t('notifications.protocol')}
             data={[
@@ -124,8 +125,8 @@ export function WayFields({ way, set }: Fields) {
               { value: 'tcp', label: 'TCP' },
               { value: 'tls', label: 'TLS' },
             ]}
-            value={way.value.protocol}
-            onChange={(protocol) => protocol && change({ protocol })}
+            value={channel.value.protocol}
+            onChange={(protocol) => protocol && update({ protocol })}
             allowDeselect={false}
           />
         </SimpleGrid>
@@ -133,11 +134,11 @@ export function WayFields({ way, set }: Fields) {
     case 'trap':
       return (
         <SimpleGrid cols={{ base: 1, xs: 3 }}>
-          {server('162')}
+          {renderServerFields('162')}
           <SecretInput
             label={t('notifications.community')}
-            secret={way.value.community}
-            set={(community) => change({ community })}
+            secret={channel.value.community}
+            onChange={(community) => update({ community })}
             placeholder="public"
           />
         </SimpleGrid>
@@ -148,14 +149,14 @@ export function WayFields({ way, set }: Fields) {
           <SecretInput
             label="URL"
             hint={t('notifications.heartbeatHint')}
-            secret={way.value.url}
-            set={(url) => change({ url })}
+            secret={channel.value.url}
+            onChange={(url) => update({ url })}
             required
           />
           <NumberInput
             label={t('notifications.minutes')}
-            value={way.value.minutes || 1}
-            onChange={(value) => change({ minutes: Number(value) || 1 })}
+            value={channel.value.minutes || 1}
+            onChange={(value) => update({ minutes: Number(value) || 1 })}
             min={1}
             max={1440}
           />
@@ -166,27 +167,29 @@ export function WayFields({ way, set }: Fields) {
   }
 }
 
-interface SecretProps {
+interface SecretInputProps {
   label: string
   secret: Secret | undefined
-  set: (secret: Secret) => void
+  onChange: (secret: Secret) => void
   hint?: React.ReactNode
   placeholder?: string
   required?: boolean
 }
 
 /** The manager never sends a secret back: an empty field keeps the one that it has. */
-function SecretInput({ label, secret, set, hint, placeholder, required }: SecretProps) {
-  const { t } = useWords()
-  const known = secret?.known ?? false
+function SecretInput({ label, secret, onChange, hint, placeholder, required }: SecretInputProps) {
+  const { t } = useI18n()
+  const isStored = secret?.known ?? false
   return (
     <PasswordInput
       label={label}
       description={hint}
-      placeholder={known ? t('notifications.stored') : placeholder}
+      placeholder={isStored ? t('notifications.stored') : placeholder}
       value={secret?.value ?? ''}
-      onChange={(event) => set(create(SecretSchema, { known, value: event.currentTarget.value }))}
-      required={required && !known}
+      onChange={(event) =>
+        onChange(create(SecretSchema, { known: isStored, value: event.currentTarget.value }))
+      }
+      required={required && !isStored}
       autoComplete="new-password"
     />
   )

@@ -1,17 +1,17 @@
 import { create } from '@bufbuild/protobuf'
 import { Alert, Button, Checkbox, Select, SimpleGrid, Textarea, TextInput } from '@mantine/core'
 import { type FormEvent, useState } from 'react'
-import { ask } from '../../api/client'
+import { rpc } from '../../api/client'
 import {
   type Contact,
   ContactSchema,
   Notifications,
   type TestResponse,
 } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
-import { WayFields } from './ChannelFields'
-import { Answer } from './Contacts'
-import { SETTINGS, useSaving } from './useSave'
+import { useI18n } from '../../i18n/format'
+import { ChannelFields } from './ChannelFields'
+import { TestResult } from './Contacts'
+import { SETTINGS_KEY, useSave } from './useSave'
 
 const ZONES = Intl.supportedValuesOf('timeZone')
 const LANGUAGES = [
@@ -20,53 +20,53 @@ const LANGUAGES = [
 ]
 
 /** A contact is tried before it is saved: the test takes what stands in the form. */
-export function ContactForm({ known, close }: { known: Contact; close: () => void }) {
-  const { t, said } = useWords()
-  const [contact, setContact] = useState(known)
-  const [answer, setAnswer] = useState<TestResponse>()
+export function ContactForm({ initial, onClose }: { initial: Contact; onClose: () => void }) {
+  const { t, localize } = useI18n()
+  const [contact, setContact] = useState(initial)
+  const [testResult, setTestResult] = useState<TestResponse>()
   const [testing, setTesting] = useState(false)
-  const { run, busy, trouble } = useSaving(SETTINGS)
-  const set = (change: Partial<Contact>) => {
+  const { run, busy, errorMessage } = useSave(SETTINGS_KEY)
+  const update = (change: Partial<Contact>) => {
     setContact(create(ContactSchema, { ...contact, ...change }))
-    setAnswer(undefined)
+    setTestResult(undefined)
   }
   const save = async (event: FormEvent) => {
     event.preventDefault()
-    if (await run(() => ask(Notifications.method.putContact, contact))) close()
+    if (await run(() => rpc(Notifications.method.putContact, contact))) onClose()
   }
   const test = async () => {
     setTesting(true)
-    const refused = (error: Error) => ({ sent: false, answer: error.message }) as TestResponse
-    setAnswer(await ask(Notifications.method.test, contact).catch(refused))
+    const toFailure = (error: Error) => ({ sent: false, answer: error.message }) as TestResponse
+    setTestResult(await rpc(Notifications.method.test, contact).catch(toFailure))
     setTesting(false)
   }
-  const way = contact.way.case
-  const people = way !== 'heartbeat' && way !== 'syslog' && way !== 'trap'
+  const channel = contact.way.case
+  const isForHumans = channel !== 'heartbeat' && channel !== 'syslog' && channel !== 'trap'
   return (
     <form onSubmit={save} className="stack">
       <TextInput
         label={t('notifications.name')}
         placeholder={t('notifications.nameHint')}
         value={contact.name}
-        onChange={(event) => set({ name: event.currentTarget.value })}
+        onChange={(event) => update({ name: event.currentTarget.value })}
         required
         data-autofocus
       />
-      <WayFields way={contact.way} set={(changed) => set({ way: changed })} />
-      {people && (
+      <ChannelFields channel={contact.way} onChange={(changed) => update({ way: changed })} />
+      {isForHumans && (
         <SimpleGrid cols={{ base: 1, xs: 2 }}>
           <Select
             label={t('notifications.language')}
             data={LANGUAGES}
             value={contact.language}
-            onChange={(language) => language && set({ language })}
+            onChange={(language) => language && update({ language })}
             allowDeselect={false}
           />
           <Select
             label={t('notifications.zone')}
             data={ZONES}
             value={contact.timeZone}
-            onChange={(timeZone) => set({ timeZone: timeZone ?? '' })}
+            onChange={(timeZone) => update({ timeZone: timeZone ?? '' })}
             searchable
           />
           <TextInput
@@ -74,17 +74,17 @@ export function ContactForm({ known, close }: { known: Contact; close: () => voi
             description={t('notifications.dailyHint')}
             type="time"
             value={contact.daily}
-            onChange={(event) => set({ daily: event.currentTarget.value })}
+            onChange={(event) => update({ daily: event.currentTarget.value })}
           />
           <TextInput
             label={t('notifications.page')}
             description={t('notifications.pageHint')}
             value={contact.page}
-            onChange={(event) => set({ page: event.currentTarget.value })}
+            onChange={(event) => update({ page: event.currentTarget.value })}
           />
         </SimpleGrid>
       )}
-      {way !== 'trap' && way !== 'service' && (
+      {channel !== 'trap' && channel !== 'service' && (
         <details>
           <summary>{t('notifications.authority')}</summary>
           <Textarea
@@ -92,7 +92,7 @@ export function ContactForm({ known, close }: { known: Contact; close: () => voi
             description={t('notifications.authorityHint')}
             placeholder="-----BEGIN CERTIFICATE-----"
             value={contact.authority}
-            onChange={(event) => set({ authority: event.currentTarget.value })}
+            onChange={(event) => update({ authority: event.currentTarget.value })}
             autosize
             maxRows={6}
           />
@@ -101,12 +101,12 @@ export function ContactForm({ known, close }: { known: Contact; close: () => voi
       <Checkbox
         label={t('notifications.switchedOff')}
         checked={contact.off}
-        onChange={(event) => set({ off: event.currentTarget.checked })}
+        onChange={(event) => update({ off: event.currentTarget.checked })}
       />
-      {answer && <Answer of={answer} />}
-      {trouble && (
+      {testResult && <TestResult result={testResult} />}
+      {errorMessage && (
         <Alert color="red" role="alert">
-          {said(trouble)}
+          {localize(errorMessage)}
         </Alert>
       )}
       <div className="row apart">

@@ -1,8 +1,8 @@
 import { create } from '@bufbuild/protobuf'
 import { Alert, Button, Menu, Modal } from '@mantine/core'
 import { useState } from 'react'
-import { ROOT } from '../../api/basePath'
-import { ask } from '../../api/client'
+import { BASE_PATH } from '../../api/basePath'
+import { rpc } from '../../api/client'
 import { Health } from '../../components/Health'
 import { Panel } from '../../components/Panel'
 import {
@@ -11,36 +11,36 @@ import {
   Notifications,
   type TestResponse,
 } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
+import { useI18n } from '../../i18n/format'
 import { useVisitor } from '../../state/visitor'
 import { ContactForm } from './ContactForm'
-import { emptyWay, place, WAYS, type Way } from './channels'
-import { Line } from './SettingRow'
-import { SETTINGS, useSaving } from './useSave'
+import { CHANNELS, type Channel, createChannel, getDestination } from './channels'
+import { SettingRow } from './SettingRow'
+import { SETTINGS_KEY, useSave } from './useSave'
 
 export function Contacts({ contacts }: { contacts: Contact[] }) {
-  const { t, said, language } = useWords()
+  const { t, localize, language } = useI18n()
   const { preferences } = useVisitor()
   const [edited, setEdited] = useState<Contact>()
-  const [tested, setTested] = useState<{ contact: Contact; answer?: TestResponse }>()
-  const { run, trouble } = useSaving(SETTINGS)
+  const [tested, setTested] = useState<{ contact: Contact; response?: TestResponse }>()
+  const { run, errorMessage } = useSave(SETTINGS_KEY)
 
-  const begin = (way: Way) =>
+  const addContact = (channel: Channel) =>
     setEdited(
       create(ContactSchema, {
         language,
         timeZone: preferences?.timeZone || Intl.DateTimeFormat().resolvedOptions().timeZone,
-        page: location.origin + ROOT,
-        way: emptyWay(way),
+        page: location.origin + BASE_PATH,
+        way: createChannel(channel),
       }),
     )
   const test = async (contact: Contact) => {
     setTested({ contact })
-    const answer = await ask(Notifications.method.test, contact).catch((error: Error) => ({
+    const response = await rpc(Notifications.method.test, contact).catch((error: Error) => ({
       sent: false,
       answer: error.message,
     }))
-    setTested({ contact, answer: answer as TestResponse })
+    setTested({ contact, response: response as TestResponse })
   }
   return (
     <Panel
@@ -53,32 +53,32 @@ export function Contacts({ contacts }: { contacts: Contact[] }) {
             </Button>
           </Menu.Target>
           <Menu.Dropdown>
-            {WAYS.map((way) => (
-              <Menu.Item key={way} onClick={() => begin(way)}>
-                {t(`notifications.${way}`)}
+            {CHANNELS.map((channel) => (
+              <Menu.Item key={channel} onClick={() => addContact(channel)}>
+                {t(`notifications.${channel}`)}
               </Menu.Item>
             ))}
           </Menu.Dropdown>
         </Menu>
       }
     >
-      {trouble && <Alert color="red">{said(trouble)}</Alert>}
+      {errorMessage && <Alert color="red">{localize(errorMessage)}</Alert>}
       <ul>
         {contacts.map((contact) => (
-          <Line
+          <SettingRow
             key={contact.id}
             name={contact.name}
-            off={contact.off}
-            edit={() => setEdited(contact)}
-            remove={() => {
+            disabled={contact.off}
+            onEdit={() => setEdited(contact)}
+            onRemove={() => {
               if (window.confirm(t('notifications.sure', { name: contact.name })))
-                run(() => ask(Notifications.method.deleteContact, { id: contact.id }))
+                run(() => rpc(Notifications.method.deleteContact, { id: contact.id }))
             }}
-            more={
+            extraActions={
               <Button
                 size="compact-sm"
                 variant="default"
-                loading={tested?.contact === contact && !tested.answer}
+                loading={tested?.contact === contact && !tested.response}
                 onClick={() => test(contact)}
               >
                 {t('notifications.test')}
@@ -88,14 +88,14 @@ export function Contacts({ contacts }: { contacts: Contact[] }) {
             <div className="row wrap">
               <span className="name">{contact.name}</span>
               <span className="quiet">
-                {t(`notifications.${contact.way.case}`)} · {place(contact)}
+                {t(`notifications.${contact.way.case}`)} · {getDestination(contact)}
               </span>
               {contact.off && <Health condition="stopped">{t('notifications.off')}</Health>}
               {contact.trouble && <Health condition="failed">{t('notifications.notDelivered')}</Health>}
             </div>
-            {contact.trouble && <div className="warn small">{said(contact.trouble)}</div>}
-            {tested?.contact === contact && tested.answer && <Answer of={tested.answer} />}
-          </Line>
+            {contact.trouble && <div className="warn small">{localize(contact.trouble)}</div>}
+            {tested?.contact === contact && tested.response && <TestResult result={tested.response} />}
+          </SettingRow>
         ))}
       </ul>
       <Modal
@@ -106,18 +106,18 @@ export function Contacts({ contacts }: { contacts: Contact[] }) {
         title={edited && t(`notifications.${edited.way.case}`)}
         size="lg"
       >
-        {edited && <ContactForm known={edited} close={() => setEdited(undefined)} />}
+        {edited && <ContactForm initial={edited} onClose={() => setEdited(undefined)} />}
       </Modal>
     </Panel>
   )
 }
 
 /** What the other side said, word for word. */
-export function Answer({ of }: { of: TestResponse }) {
-  const { t, said } = useWords()
+export function TestResult({ result }: { result: TestResponse }) {
+  const { t, localize } = useI18n()
   return (
-    <Alert color={of.sent ? 'green' : 'red'} mt="xs" p="xs" role="status">
-      {t(of.sent ? 'notifications.sent' : 'notifications.notSent')} {said(of.answer)}
+    <Alert color={result.sent ? 'green' : 'red'} mt="xs" p="xs" role="status">
+      {t(result.sent ? 'notifications.sent' : 'notifications.notSent')} {localize(result.answer)}
     </Alert>
   )
 }

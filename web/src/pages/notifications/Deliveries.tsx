@@ -1,16 +1,16 @@
 import { Alert, Button } from '@mantine/core'
 import { useInfiniteQuery } from '@tanstack/react-query'
 import { useMemo } from 'react'
-import { ask } from '../../api/client'
+import { rpc } from '../../api/client'
 import { Counters } from '../../components/Counters'
 import { Health } from '../../components/Health'
 import { Panel } from '../../components/Panel'
 import { type Column, Table } from '../../components/Table'
 import { type Delivery, Notifications } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
+import { useI18n } from '../../i18n/format'
 import type { Condition } from '../../state/health'
-import { useAddress } from '../../state/url'
-import { DELIVERIES } from './useSave'
+import { useUrlParam } from '../../state/url'
+import { DELIVERIES_KEY } from './useSave'
 
 const STATES: Record<string, Condition> = {
   failed: 'failed',
@@ -18,47 +18,54 @@ const STATES: Record<string, Condition> = {
   delivered: 'well',
   dropped: 'stopped',
 }
-const PAGE = 200
+const PAGE_SIZE = 200
 
 /** What became of each message. What did not arrive is said as loudly as what failed. */
 export function Deliveries() {
-  const { t, said } = useWords()
-  const [state, setState] = useAddress('deliveries')
-  const past = useInfiniteQuery({
-    queryKey: DELIVERIES,
-    queryFn: ({ pageParam }) => ask(Notifications.method.deliveries, { before: pageParam }),
+  const { t, localize } = useI18n()
+  const [state, setState] = useUrlParam('deliveries')
+  const history = useInfiniteQuery({
+    queryKey: DELIVERIES_KEY,
+    queryFn: ({ pageParam }) => rpc(Notifications.method.deliveries, { before: pageParam }),
     initialPageParam: '',
-    getNextPageParam: ({ deliveries }) => (deliveries.length < PAGE ? undefined : deliveries.at(-1)?.id),
+    getNextPageParam: ({ deliveries }) => (deliveries.length < PAGE_SIZE ? undefined : deliveries.at(-1)?.id),
     refetchInterval: 5000,
   })
-  const all = useMemo(() => past.data?.pages.flatMap((page) => page.deliveries) ?? [], [past.data])
+  const allDeliveries = useMemo(
+    () => history.data?.pages.flatMap((page) => page.deliveries) ?? [],
+    [history.data],
+  )
   const columns = useColumns()
   return (
     <Panel title={t('notifications.deliveries')}>
       <div className="stack">
-        {past.error && <Alert color="red">{said(past.error.message)}</Alert>}
+        {history.error && <Alert color="red">{localize(history.error.message)}</Alert>}
         <Counters
           label={t('overview.filter')}
-          all={all.length}
+          total={allDeliveries.length}
           counts={Object.entries(STATES).map(([key, condition]) => ({
             key,
             condition,
-            count: all.filter((one) => one.state === key).length,
+            count: allDeliveries.filter((delivery) => delivery.state === key).length,
             text: t(`notifications.state_${key}`),
           }))}
-          chosen={state}
-          choose={setState}
+          selected={state}
+          onSelect={setState}
         />
         <Table
           label={t('notifications.deliveries')}
-          rows={all.filter((one) => !state || one.state === state)}
+          rows={allDeliveries.filter((delivery) => !state || delivery.state === state)}
           columns={columns}
-          keyOf={(one) => one.id}
+          getRowKey={(delivery) => delivery.id}
           empty={t('notifications.noDelivery')}
-          sortWord="by"
+          sortParam="by"
         />
-        {past.hasNextPage && (
-          <Button variant="default" onClick={() => past.fetchNextPage()} loading={past.isFetchingNextPage}>
+        {history.hasNextPage && (
+          <Button
+            variant="default"
+            onClick={() => history.fetchNextPage()}
+            loading={history.isFetchingNextPage}
+          >
             {t('notifications.older')}
           </Button>
         )}
@@ -68,50 +75,54 @@ export function Deliveries() {
 }
 
 function useColumns(): Column<Delivery>[] {
-  const { t, said, time, fullTime } = useWords()
+  const { t, localize, time, fullTime } = useI18n()
   return useMemo(
     () => [
       {
         id: 'time',
         header: t('notifications.time'),
         width: 120,
-        cell: (one) => <time title={fullTime(one.created)}>{time(one.created)}</time>,
+        cell: (delivery) => <time title={fullTime(delivery.created)}>{time(delivery.created)}</time>,
       },
       {
         id: 'state',
         header: t('word.state'),
         width: 150,
-        value: (one) => Object.keys(STATES).indexOf(one.state),
-        cell: (one) => (
-          <Health condition={STATES[one.state] ?? 'stopped'}>{t(`notifications.state_${one.state}`)}</Health>
+        sortValue: (delivery) => Object.keys(STATES).indexOf(delivery.state),
+        cell: (delivery) => (
+          <Health condition={STATES[delivery.state] ?? 'stopped'}>
+            {t(`notifications.state_${delivery.state}`)}
+          </Health>
         ),
       },
       {
         id: 'contact',
         header: t('notifications.contact'),
         width: '16%',
-        from: 600,
-        value: (one) => one.contact,
-        cell: (one) => one.contact,
+        minViewport: 600,
+        sortValue: (delivery) => delivery.contact,
+        cell: (delivery) => delivery.contact,
       },
       {
         id: 'subject',
         header: t('notifications.message'),
-        cell: (one) => <span title={one.subject}>{one.subject || one.group}</span>,
+        cell: (delivery) => <span title={delivery.subject}>{delivery.subject || delivery.group}</span>,
       },
       {
         id: 'answer',
         header: t('notifications.answer'),
         width: '28%',
-        from: 900,
-        cell: (one) => {
+        minViewport: 900,
+        cell: (delivery) => {
           const next =
-            one.state === 'waiting' && one.next && t('notifications.next', { time: time(one.next) })
-          const text = [said(one.answer), next].filter(Boolean).join(' · ')
+            delivery.state === 'waiting' &&
+            delivery.next &&
+            t('notifications.next', { time: time(delivery.next) })
+          const text = [localize(delivery.answer), next].filter(Boolean).join(' · ')
           return <span title={text}>{text}</span>
         },
       },
     ],
-    [t, said, time, fullTime],
+    [t, localize, time, fullTime],
   )
 }

@@ -11,7 +11,7 @@ import {
   TextInput,
 } from '@mantine/core'
 import { type FormEvent, useState } from 'react'
-import { ask } from '../../api/client'
+import { rpc } from '../../api/client'
 import {
   type Contact,
   type Hours,
@@ -20,65 +20,67 @@ import {
   type Rule,
   RuleSchema,
 } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
-import { usePicture } from '../../state/liveStore'
-import { sentence } from './describeRule'
-import { SETTINGS, useSaving } from './useSave'
+import { useI18n } from '../../i18n/format'
+import { useSnapshot } from '../../state/liveStore'
+import { describeRule } from './describeRule'
+import { SETTINGS_KEY, useSave } from './useSave'
 
-const GRADES = ['Critical', 'Warning', 'Normal']
+const SEVERITIES = ['Critical', 'Warning', 'Normal']
 const DAYS = [1, 2, 3, 4, 5, 6, 7]
 
 interface RuleFormProps {
-  known: Rule
+  initial: Rule
   contacts: Contact[]
-  close: () => void
+  onClose: () => void
 }
 
 /** The sentence below the fields says what they mean together. */
-export function RuleForm({ known, contacts, close }: RuleFormProps) {
-  const { t, said } = useWords()
-  const { clusters } = usePicture()
-  const [rule, setRule] = useState(known)
-  const { run, busy, trouble } = useSaving(SETTINGS)
-  const set = (change: Partial<Rule>) => setRule(create(RuleSchema, { ...rule, ...change }))
+export function RuleForm({ initial, contacts, onClose }: RuleFormProps) {
+  const { t, localize } = useI18n()
+  const { clusters } = useSnapshot()
+  const [rule, setRule] = useState(initial)
+  const { run, busy, errorMessage } = useSave(SETTINGS_KEY)
+  const update = (change: Partial<Rule>) => setRule(create(RuleSchema, { ...rule, ...change }))
   const hours = rule.hours ?? create(HoursSchema)
-  const setHours = (change: Partial<Hours>) => set({ hours: { ...hours, ...change } })
+  const setHours = (change: Partial<Hours>) => update({ hours: { ...hours, ...change } })
   const save = async (event: FormEvent) => {
     event.preventDefault()
-    if (await run(() => ask(Notifications.method.putRule, rule))) close()
+    if (await run(() => rpc(Notifications.method.putRule, rule))) onClose()
   }
-  const shown = [...clusters.values()].filter(
-    (one) => !rule.clusters.length || rule.clusters.includes(one.id),
+  const selectedClusters = [...clusters.values()].filter(
+    (cluster) => !rule.clusters.length || rule.clusters.includes(cluster.id),
   )
-  const news = shown.flatMap((one) => [...one.groups.values()])
-  const groups = [...new Set([...news.map((one) => one.view?.name ?? ''), ...rule.groups])].sort()
-  const labels = news.flatMap((one) => Object.entries(one.labels).map(([key, value]) => `${key}=${value}`))
-  const zone = contacts.find((one) => rule.contacts.includes(one.id))?.timeZone ?? ''
+  const groupDetails = selectedClusters.flatMap((cluster) => [...cluster.groups.values()])
+  const groups = [...new Set([...groupDetails.map((group) => group.view?.name ?? ''), ...rule.groups])].sort()
+  const labels = groupDetails.flatMap((group) =>
+    Object.entries(group.labels).map(([key, value]) => `${key}=${value}`),
+  )
+  const zone = contacts.find((contact) => rule.contacts.includes(contact.id))?.timeZone ?? ''
   return (
     <form onSubmit={save} className="stack">
       <MultiSelect
         label={t('notifications.who')}
         data={contacts
-          .filter((one) => one.way.case !== 'heartbeat')
-          .map((one) => ({ value: one.id, label: one.name }))}
+          .filter((contact) => contact.way.case !== 'heartbeat')
+          .map((contact) => ({ value: contact.id, label: contact.name }))}
         value={rule.contacts}
-        onChange={(value) => set({ contacts: value })}
+        onChange={(value) => update({ contacts: value })}
         data-autofocus
       />
       <Select
         label={t('notifications.what')}
-        data={GRADES.map((grade) => ({ value: grade, label: t(`notifications.from${grade}`) }))}
+        data={SEVERITIES.map((severity) => ({ value: severity, label: t(`notifications.from${severity}`) }))}
         value={rule.grade}
-        onChange={(grade) => grade && set({ grade })}
+        onChange={(severity) => severity && update({ grade: severity })}
         allowDeselect={false}
       />
       {clusters.size > 1 && (
         <MultiSelect
           label={t('notifications.inClusters')}
           placeholder={rule.clusters.length ? '' : t('word.all')}
-          data={[...clusters.values()].map((one) => ({ value: one.id, label: one.name }))}
+          data={[...clusters.values()].map((cluster) => ({ value: cluster.id, label: cluster.name }))}
           value={rule.clusters}
-          onChange={(value) => set({ clusters: value })}
+          onChange={(value) => update({ clusters: value })}
         />
       )}
       <MultiSelect
@@ -86,7 +88,7 @@ export function RuleForm({ known, contacts, close }: RuleFormProps) {
         placeholder={rule.groups.length ? '' : t('word.all')}
         data={groups.filter(Boolean)}
         value={rule.groups}
-        onChange={(value) => set({ groups: value })}
+        onChange={(value) => update({ groups: value })}
         searchable
       />
       {labels.length + rule.labels.length > 0 && (
@@ -94,7 +96,7 @@ export function RuleForm({ known, contacts, close }: RuleFormProps) {
           label={t('notifications.inBusiness')}
           data={[...new Set([...labels, ...rule.labels])].sort()}
           value={rule.labels}
-          onChange={(value) => set({ labels: value })}
+          onChange={(value) => update({ labels: value })}
           searchable
         />
       )}
@@ -103,7 +105,7 @@ export function RuleForm({ known, contacts, close }: RuleFormProps) {
         description={t('notifications.onlyAtHint')}
         checked={rule.hours !== undefined}
         onChange={(event) =>
-          set({
+          update({
             hours: event.currentTarget.checked
               ? create(HoursSchema, { begin: '08:00', end: '20:00', timeZone: zone })
               : undefined,
@@ -149,16 +151,16 @@ export function RuleForm({ known, contacts, close }: RuleFormProps) {
       <Checkbox
         label={t('notifications.switchedOff')}
         checked={rule.off}
-        onChange={(event) => set({ off: event.currentTarget.checked })}
+        onChange={(event) => update({ off: event.currentTarget.checked })}
       />
       {rule.contacts.length > 0 && (
         <Alert color="sea" p="xs">
-          {sentence(rule, contacts, (id) => clusters.get(id)?.name ?? id, t)}
+          {describeRule(rule, contacts, (id) => clusters.get(id)?.name ?? id, t)}
         </Alert>
       )}
-      {trouble && (
+      {errorMessage && (
         <Alert color="red" role="alert">
-          {said(trouble)}
+          {localize(errorMessage)}
         </Alert>
       )}
       <Button type="submit" loading={busy} disabled={!rule.contacts.length}>

@@ -1,7 +1,7 @@
 import { create } from '@bufbuild/protobuf'
 import { Alert, Button, Modal } from '@mantine/core'
 import { useState } from 'react'
-import { ask } from '../../api/client'
+import { rpc } from '../../api/client'
 import { Health } from '../../components/Health'
 import { Panel } from '../../components/Panel'
 import {
@@ -10,20 +10,22 @@ import {
   type Rule,
   RuleSchema,
 } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
-import { usePicture } from '../../state/liveStore'
-import { sentence } from './describeRule'
+import { useI18n } from '../../i18n/format'
+import { useSnapshot } from '../../state/liveStore'
+import { describeRule } from './describeRule'
 import { RuleForm } from './RuleForm'
-import { Line } from './SettingRow'
-import { SETTINGS, useSaving } from './useSave'
+import { SettingRow } from './SettingRow'
+import { SETTINGS_KEY, useSave } from './useSave'
 
 export function Rules({ rules, contacts }: { rules: Rule[]; contacts: Contact[] }) {
-  const { t, said } = useWords()
-  const { clusters } = usePicture()
+  const { t, localize } = useI18n()
+  const { clusters } = useSnapshot()
   const [edited, setEdited] = useState<Rule>()
-  const { run, trouble } = useSaving(SETTINGS)
-  const told = new Set(rules.filter((rule) => !rule.off).flatMap((rule) => rule.contacts))
-  const untold = contacts.filter((one) => !told.has(one.id) && one.way.case !== 'heartbeat' && !one.off)
+  const { run, errorMessage } = useSave(SETTINGS_KEY)
+  const notifiedIds = new Set(rules.filter((rule) => !rule.off).flatMap((rule) => rule.contacts))
+  const unusedContacts = contacts.filter(
+    (contact) => !notifiedIds.has(contact.id) && contact.way.case !== 'heartbeat' && !contact.off,
+  )
   return (
     <Panel
       title={t('notifications.rules')}
@@ -38,25 +40,25 @@ export function Rules({ rules, contacts }: { rules: Rule[]; contacts: Contact[] 
         </Button>
       }
     >
-      {trouble && <Alert color="red">{said(trouble)}</Alert>}
-      {untold.length > 0 && (
+      {errorMessage && <Alert color="red">{localize(errorMessage)}</Alert>}
+      {unusedContacts.length > 0 && (
         <Alert color="yellow" p="xs">
-          {t('notifications.untold', { names: untold.map((one) => one.name).join(', ') })}
+          {t('notifications.untold', { names: unusedContacts.map((contact) => contact.name).join(', ') })}
         </Alert>
       )}
       <ul>
         {rules.map((rule) => {
-          const text = sentence(rule, contacts, (id) => clusters.get(id)?.name ?? id, t)
+          const text = describeRule(rule, contacts, (id) => clusters.get(id)?.name ?? id, t)
           return (
-            <Line
+            <SettingRow
               key={rule.id}
               name={text}
-              off={rule.off}
-              edit={() => setEdited(rule)}
-              remove={() => run(() => ask(Notifications.method.deleteRule, { id: rule.id }))}
+              disabled={rule.off}
+              onEdit={() => setEdited(rule)}
+              onRemove={() => run(() => rpc(Notifications.method.deleteRule, { id: rule.id }))}
             >
               {text} {rule.off && <Health condition="stopped">{t('notifications.off')}</Health>}
-            </Line>
+            </SettingRow>
           )
         })}
       </ul>
@@ -67,7 +69,7 @@ export function Rules({ rules, contacts }: { rules: Rule[]; contacts: Contact[] 
         styles={{ title: { fontWeight: 650 } }}
         title={t('notifications.rule')}
       >
-        {edited && <RuleForm known={edited} contacts={contacts} close={() => setEdited(undefined)} />}
+        {edited && <RuleForm initial={edited} contacts={contacts} onClose={() => setEdited(undefined)} />}
       </Modal>
     </Panel>
   )

@@ -1,47 +1,47 @@
 import { ActionIcon } from '@mantine/core'
-import Pencil from '@tabler/icons-react/icons/IconPencil'
-import Bin from '@tabler/icons-react/icons/IconTrash'
+import IconPencil from '@tabler/icons-react/icons/IconPencil'
+import IconTrash from '@tabler/icons-react/icons/IconTrash'
 import type { ReactNode } from 'react'
-import { useWords } from '../../i18n/format'
+import { useI18n } from '../../i18n/format'
 import classes from './SettingRow.module.css'
 
-interface LineProps {
+interface SettingRowProps {
   /** Whose buttons these are, for those who do not see the line. */
   name: string
   children: ReactNode
-  off?: boolean
+  disabled?: boolean
   /** Before the other buttons. */
-  more?: ReactNode
-  edit?: () => void
-  remove?: () => void
+  extraActions?: ReactNode
+  onEdit?: () => void
+  onRemove?: () => void
 }
 
 /** One setting of a list, with what can be done to it. */
-export function Line({ name, children, off, more, edit, remove }: LineProps) {
-  const { t } = useWords()
+export function SettingRow({ name, children, disabled, extraActions, onEdit, onRemove }: SettingRowProps) {
+  const { t } = useI18n()
   return (
-    <li className={classes.line} data-off={off || undefined}>
+    <li className={classes.line} data-off={disabled || undefined}>
       <div className={classes.text}>{children}</div>
       <div className={classes.buttons}>
-        {more}
-        {edit && (
+        {extraActions}
+        {onEdit && (
           <ActionIcon
             variant="subtle"
             color="gray"
-            onClick={edit}
+            onClick={onEdit}
             aria-label={t('notifications.edit', { name })}
           >
-            <Pencil size={18} />
+            <IconPencil size={18} />
           </ActionIcon>
         )}
-        {remove && (
+        {onRemove && (
           <ActionIcon
             variant="subtle"
             color="gray"
-            onClick={remove}
+            onClick={onRemove}
             aria-label={t('notifications.remove', { name })}
           >
-            <Bin size={18} />
+            <IconTrash size={18} />
           </ActionIcon>
         )}
       </div>

@@ -2,60 +2,60 @@ import { timestampFromMs } from '@bufbuild/protobuf/wkt'
 import { Alert, Button, Select, SimpleGrid, TextInput } from '@mantine/core'
 import { useQuery } from '@tanstack/react-query'
 import { type FormEvent, useState } from 'react'
-import { ask } from '../../api/client'
+import { rpc } from '../../api/client'
 import { Panel } from '../../components/Panel'
 import { Notifications, type SilenceEntry } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
-import { managerTime, usePicture } from '../../state/liveStore'
-import { useAddress } from '../../state/url'
+import { useI18n } from '../../i18n/format'
+import { getManagerTime, useSnapshot } from '../../state/liveStore'
+import { useUrlParam } from '../../state/url'
 import { useVisitor } from '../../state/visitor'
-import { Line } from './SettingRow'
-import { SILENCES, useSaving } from './useSave'
+import { SettingRow } from './SettingRow'
+import { SILENCES_KEY, useSave } from './useSave'
 
 const HOUR = 3_600_000
 const HOURS = [1, 4, 8, 24, 72, 168]
-const OPERATORS = ['', 'Operator', 'Editor', 'Administrator']
+const OPERATOR_ROLES = ['', 'Operator', 'Editor', 'Administrator']
 
 /** Quiet for a while: during maintenance nobody wants to be told. `?silence=CLUSTER/GROUP` opens the form for a group. */
 export function Silences() {
-  const { t, said, time } = useWords()
-  const { clusters } = usePicture()
-  const [wanted, setWanted] = useAddress('silence')
-  const { run, trouble } = useSaving(SILENCES)
+  const { t, localize, time } = useI18n()
+  const { clusters } = useSnapshot()
+  const [formScope, setFormScope] = useUrlParam('silence')
+  const { run, errorMessage } = useSave(SILENCES_KEY)
   const { data, error } = useQuery({
-    queryKey: SILENCES,
-    queryFn: () => ask(Notifications.method.silences, {}),
+    queryKey: SILENCES_KEY,
+    queryFn: () => rpc(Notifications.method.silences, {}),
     refetchInterval: 30_000,
   })
-  const place = (entry: SilenceEntry) => {
+  const describeScope = (entry: SilenceEntry) => {
     const cluster = clusters.get(entry.cluster)?.name ?? entry.cluster
     if (entry.group) return `${entry.group} (${cluster})`
     return entry.cluster ? t('notifications.clusters', { clusters: cluster }) : t('notifications.everywhere')
   }
-  const failed = trouble || error?.message
+  const failure = errorMessage || error?.message
   return (
     <Panel
       title={t('notifications.silences')}
       aside={
-        <Button size="compact-sm" variant="light" onClick={() => setWanted(wanted ? '' : '/')}>
+        <Button size="compact-sm" variant="light" onClick={() => setFormScope(formScope ? '' : '/')}>
           {t('notifications.add')}
         </Button>
       }
     >
-      {failed && <Alert color="red">{said(failed)}</Alert>}
-      {wanted && <SilenceForm wanted={wanted} close={() => setWanted('')} />}
+      {failure && <Alert color="red">{localize(failure)}</Alert>}
+      {formScope && <SilenceForm initialScope={formScope} onClose={() => setFormScope('')} />}
       {data?.silences.length ? (
         <ul>
           {data.silences.map((entry) => (
-            <Line
+            <SettingRow
               key={entry.id}
-              name={place(entry)}
-              remove={() => run(() => ask(Notifications.method.endSilence, { id: entry.id }))}
+              name={describeScope(entry)}
+              onRemove={() => run(() => rpc(Notifications.method.endSilence, { id: entry.id }))}
             >
-              <span className="name">{place(entry)}</span>{' '}
+              <span className="name">{describeScope(entry)}</span>{' '}
               {t('notifications.until', { time: time(entry.until), person: entry.person })}
               {entry.reason && <span className="quiet"> · {entry.reason}</span>}
-            </Line>
+            </SettingRow>
           ))}
         </ul>
       ) : (
@@ -65,49 +65,49 @@ export function Silences() {
   )
 }
 
-function SilenceForm({ wanted, close }: { wanted: string; close: () => void }) {
-  const { t, said, duration } = useWords()
-  const { clusters } = usePicture()
+function SilenceForm({ initialScope, onClose }: { initialScope: string; onClose: () => void }) {
+  const { t, localize, duration } = useI18n()
+  const { clusters } = useSnapshot()
   const { administrator } = useVisitor()
-  const [place, setPlace] = useState(wanted === '/' ? '' : wanted)
+  const [scope, setScope] = useState(initialScope === '/' ? '' : initialScope)
   const [hours, setHours] = useState('4')
   const [reason, setReason] = useState('')
-  const { run, busy, trouble } = useSaving(SILENCES)
+  const { run, busy, errorMessage } = useSave(SILENCES_KEY)
   const groups = [...clusters.values()].flatMap((cluster) =>
     [...cluster.groups.values()]
-      .filter((one) => administrator || OPERATORS.includes(one.view?.role ?? ''))
-      .map((one) => ({
-        value: `${cluster.id}/${one.view?.name}`,
-        label: `${one.view?.name} (${cluster.name})`,
+      .filter((group) => administrator || OPERATOR_ROLES.includes(group.view?.role ?? ''))
+      .map((group) => ({
+        value: `${cluster.id}/${group.view?.name}`,
+        label: `${group.view?.name} (${cluster.name})`,
       })),
   )
-  const whole = [...clusters.values()].map((one) => ({
-    value: `${one.id}/`,
-    label: t('notifications.clusters', { clusters: one.name }),
+  const clusterScopes = [...clusters.values()].map((cluster) => ({
+    value: `${cluster.id}/`,
+    label: t('notifications.clusters', { clusters: cluster.name }),
   }))
-  const places = administrator
-    ? [{ value: '/', label: t('notifications.everywhere') }, ...whole, ...groups]
+  const scopes = administrator
+    ? [{ value: '/', label: t('notifications.everywhere') }, ...clusterScopes, ...groups]
     : groups
   const save = async (event: FormEvent) => {
     event.preventDefault()
-    const [cluster = '', group = ''] = place.split('/')
-    const until = timestampFromMs(managerTime() + Number(hours) * HOUR)
-    if (await run(() => ask(Notifications.method.silence, { cluster, group, until, reason }))) close()
+    const [cluster = '', group = ''] = scope.split('/')
+    const until = timestampFromMs(getManagerTime() + Number(hours) * HOUR)
+    if (await run(() => rpc(Notifications.method.silence, { cluster, group, until, reason }))) onClose()
   }
   return (
     <form onSubmit={save} className="stack">
       <SimpleGrid cols={{ base: 1, sm: 3 }}>
         <Select
           label={t('notifications.where')}
-          data={places}
-          value={places.some((one) => one.value === place) ? place : null}
-          onChange={(value) => value && setPlace(value)}
+          data={scopes}
+          value={scopes.some((option) => option.value === scope) ? scope : null}
+          onChange={(value) => value && setScope(value)}
           allowDeselect={false}
           searchable
         />
         <Select
           label={t('notifications.for')}
-          data={HOURS.map((one) => ({ value: String(one), label: duration(one * HOUR) }))}
+          data={HOURS.map((count) => ({ value: String(count), label: duration(count * HOUR) }))}
           value={hours}
           onChange={(value) => value && setHours(value)}
           allowDeselect={false}
@@ -120,16 +120,16 @@ function SilenceForm({ wanted, close }: { wanted: string; close: () => void }) {
         />
       </SimpleGrid>
       <p className="quiet small">{t('notifications.silenceHint')}</p>
-      {trouble && (
+      {errorMessage && (
         <Alert color="red" role="alert">
-          {said(trouble)}
+          {localize(errorMessage)}
         </Alert>
       )}
       <div className="row">
-        <Button type="submit" loading={busy} disabled={!places.some((one) => one.value === place)}>
+        <Button type="submit" loading={busy} disabled={!scopes.some((option) => option.value === scope)}>
           {t('notifications.silence')}
         </Button>
-        <Button variant="default" onClick={close}>
+        <Button variant="default" onClick={onClose}>
           {t('notifications.cancel')}
         </Button>
       </div>

@@ -10,39 +10,39 @@ import {
   WebhookSchema,
 } from '../../generated/hasys/manager/v1/manager_pb'
 
-export const WAYS = ['mail', 'service', 'webhook', 'syslog', 'trap', 'heartbeat'] as const
-export type Way = (typeof WAYS)[number]
+export const CHANNELS = ['mail', 'service', 'webhook', 'syslog', 'trap', 'heartbeat'] as const
+export type Channel = (typeof CHANNELS)[number]
 
-export function emptyWay(way: Way): Contact['way'] {
-  switch (way) {
+export function createChannel(channel: Channel): Contact['way'] {
+  switch (channel) {
     case 'mail':
-      return { case: way, value: create(MailSchema, { security: 'starttls', password: {} }) }
+      return { case: channel, value: create(MailSchema, { security: 'starttls', password: {} }) }
     case 'service':
-      return { case: way, value: create(ServiceSchema, { url: {} }) }
+      return { case: channel, value: create(ServiceSchema, { url: {} }) }
     case 'webhook':
-      return { case: way, value: create(WebhookSchema, { url: {}, key: {} }) }
+      return { case: channel, value: create(WebhookSchema, { url: {}, key: {} }) }
     case 'syslog':
-      return { case: way, value: create(SyslogSchema, { protocol: 'udp' }) }
+      return { case: channel, value: create(SyslogSchema, { protocol: 'udp' }) }
     case 'trap':
-      return { case: way, value: create(TrapSchema, { community: {} }) }
+      return { case: channel, value: create(TrapSchema, { community: {} }) }
     case 'heartbeat':
-      return { case: way, value: create(HeartbeatSchema, { url: {}, minutes: 1 }) }
+      return { case: channel, value: create(HeartbeatSchema, { url: {}, minutes: 1 }) }
   }
 }
 
 /** Where its messages go, as far as that is no secret. */
-export function place({ way }: Contact): string {
-  switch (way.case) {
+export function getDestination({ way: channel }: Contact): string {
+  switch (channel.case) {
     case 'mail':
-      return way.value.recipients.join(', ')
+      return channel.value.recipients.join(', ')
     case 'service':
-      return way.value.name
+      return channel.value.name
     case 'webhook':
     case 'heartbeat':
-      return way.value.host
+      return channel.value.host
     case 'syslog':
     case 'trap':
-      return way.value.server
+      return channel.value.server
     default:
       return ''
   }

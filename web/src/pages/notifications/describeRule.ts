@@ -1,34 +1,36 @@
 // A rule as a sentence. Pure.
 import type { Contact, Hours, Rule } from '../../generated/hasys/manager/v1/manager_pb'
 
-type Say = (key: string, parts?: Record<string, unknown>) => string
+type Translate = (key: string, values?: Record<string, unknown>) => string
 
 /** "Night shift: what is critical, in all groups, at any time". */
-export function sentence(
+export function describeRule(
   rule: Rule,
   contacts: readonly Contact[],
-  cluster: (id: string) => string,
-  t: Say,
+  getClusterName: (id: string) => string,
+  t: Translate,
 ): string {
-  const names = rule.contacts.map((id) => contacts.find((one) => one.id === id)?.name ?? '?').join(', ')
+  const names = rule.contacts
+    .map((id) => contacts.find((contact) => contact.id === id)?.name ?? '?')
+    .join(', ')
   return t('notifications.sentence', {
     names,
     grade: t(`notifications.from${rule.grade}`),
-    where: where(rule, cluster, t),
-    when: rule.hours ? when(rule.hours, t) : t('notifications.always'),
+    where: describeScope(rule, getClusterName, t),
+    when: rule.hours ? describeHours(rule.hours, t) : t('notifications.always'),
   })
 }
 
-function where(rule: Rule, cluster: (id: string) => string, t: Say): string {
-  const business = rule.labels.map((label) => label.replace(/^[^=]*=/, ''))
-  const groups = [...business, ...rule.groups].join(', ')
-  const clusters = rule.clusters.map(cluster).join(', ')
+function describeScope(rule: Rule, getClusterName: (id: string) => string, t: Translate): string {
+  const businessGroups = rule.labels.map((label) => label.replace(/^[^=]*=/, ''))
+  const groups = [...businessGroups, ...rule.groups].join(', ')
+  const clusters = rule.clusters.map(getClusterName).join(', ')
   if (groups && clusters) return t('notifications.groupsOf', { groups, clusters })
   if (groups) return t('notifications.groups', { groups })
   return clusters ? t('notifications.clusters', { clusters }) : t('notifications.everywhere')
 }
 
-function when(hours: Hours, t: Say): string {
+function describeHours(hours: Hours, t: Translate): string {
   const days = hours.days.length ? hours.days.map((day) => t(`notifications.day${day}`)).join(', ') : ''
   const time = `${hours.begin || '00:00'}–${hours.end || '24:00'}`
   return t(days ? 'notifications.onDays' : 'notifications.eachDay', { days, time })

@@ -2,30 +2,30 @@
 import { useQueryClient } from '@tanstack/react-query'
 import { useState } from 'react'
 
-export const SETTINGS = ['notifications']
-export const SILENCES = ['silences']
-export const DELIVERIES = ['deliveries']
+export const SETTINGS_KEY = ['notifications']
+export const SILENCES_KEY = ['silences']
+export const DELIVERIES_KEY = ['deliveries']
 
 /** `run` makes a call and keeps its answer, if there is one, as the data of `key`; false: it was refused, and `trouble` says
  * why. `renew`: what else is different then. */
-export function useSaving(key: readonly string[], renew?: readonly string[]) {
-  const queries = useQueryClient()
-  const [trouble, setTrouble] = useState('')
+export function useSave(key: readonly string[], invalidatedKey?: readonly string[]) {
+  const queryClient = useQueryClient()
+  const [errorMessage, setErrorMessage] = useState('')
   const [busy, setBusy] = useState(false)
   const run = async (call: () => Promise<unknown>): Promise<boolean> => {
     setBusy(true)
-    setTrouble('')
+    setErrorMessage('')
     try {
-      const answer = await call()
-      if (answer !== undefined) queries.setQueryData(key, answer)
-      if (renew) queries.invalidateQueries({ queryKey: renew })
+      const response = await call()
+      if (response !== undefined) queryClient.setQueryData(key, response)
+      if (invalidatedKey) queryClient.invalidateQueries({ queryKey: invalidatedKey })
       return true
     } catch (error) {
-      setTrouble(error instanceof Error ? error.message : String(error))
+      setErrorMessage(error instanceof Error ? error.message : String(error))
       return false
     } finally {
       setBusy(false)
     }
   }
-  return { run, busy, trouble }
+  return { run, busy, errorMessage }
 }

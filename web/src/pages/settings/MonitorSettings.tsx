@@ -1,79 +1,88 @@
 import { Button, UnstyledButton } from '@mantine/core'
-import Down from '@tabler/icons-react/icons/IconChevronDown'
-import Up from '@tabler/icons-react/icons/IconChevronUp'
-import Add from '@tabler/icons-react/icons/IconPlus'
+import IconChevronDown from '@tabler/icons-react/icons/IconChevronDown'
+import IconChevronUp from '@tabler/icons-react/icons/IconChevronUp'
+import IconPlus from '@tabler/icons-react/icons/IconPlus'
 import { useState } from 'react'
 import { Panel } from '../../components/Panel'
 import { TryMonitor } from '../../components/TryMonitor'
-import { useNames } from '../../form/labels'
-import { freeName, keyOf, manifest } from '../../form/manifests'
+import { useFieldLabels } from '../../form/labels'
+import { createManifest, findUnusedName, getManifestKey } from '../../form/manifests'
 import { ObjectForm, type ObjectFormProps } from '../../form/ObjectForm'
-import { SPECS, unionsOf } from '../../form/schema'
-import { sentencesOf } from '../../form/summary'
-import { useWords } from '../../i18n/format'
-import { looksOn } from '../../state/monitors'
+import { getUnions, SPECS } from '../../form/schema'
+import { summarizeManifest } from '../../form/summary'
+import { useI18n } from '../../i18n/format'
+import { getMonitorNodes } from '../../state/monitors'
 import classes from './Settings.module.css'
 
-interface MonitorsProps {
-  form: Omit<ObjectFormProps, 'one' | 'put'>
+interface MonitorSettingsProps {
+  formProps: Omit<ObjectFormProps, 'manifest' | 'onChange'>
   /** Node that has the group now. */
   active: string
 }
 
 /** What is watched beside the steps, one below the other; one is open. */
-export function Monitors({ form, active }: MonitorsProps) {
-  const { t } = useWords()
-  const { name } = useNames()
-  const { draft, faults } = form
-  const [open, setOpen] = useState(-1)
-  const monitors = draft.items.filter((one) => one.kind === 'Monitor')
-  const group = draft.items.find((one) => one.kind === 'Group')
+export function MonitorSettings({ formProps, active }: MonitorSettingsProps) {
+  const { t } = useI18n()
+  const { getLabel } = useFieldLabels()
+  const { draft, faults } = formProps
+  const [openIndex, setOpenIndex] = useState(-1)
+  const monitors = draft.items.filter((item) => item.kind === 'Monitor')
+  const group = draft.items.find((item) => item.kind === 'Group')
   const nodes: string[] = (group?.spec.nodes ?? []).map((node: { name: string }) => node.name)
-  const add = () => {
-    const fresh = manifest('Monitor', freeName('monitor', draft.items), { http: { url: '' } }, draft.group)
-    draft.set([...draft.items, fresh])
-    setOpen(monitors.length)
+  const addMonitor = () => {
+    const newMonitor = createManifest(
+      'Monitor',
+      findUnusedName('monitor', draft.items),
+      { http: { url: '' } },
+      draft.group,
+    )
+    draft.set([...draft.items, newMonitor])
+    setOpenIndex(monitors.length)
   }
   return (
     <Panel
       title={t('settings.monitors')}
       aside={
-        <Button size="compact-sm" variant="light" leftSection={<Add size={14} />} onClick={add}>
+        <Button size="compact-sm" variant="light" leftSection={<IconPlus size={14} />} onClick={addMonitor}>
           {t('settings.add')}
         </Button>
       }
     >
       {!monitors.length && <p className="quiet small">{t('monitor.none')}</p>}
       <ul className={classes.monitors}>
-        {monitors.map((one, index) => {
-          const watches = watchedBy(one.spec)
-          const wrong = faults.has(keyOf(one))
-          const opened = index === open
+        {monitors.map((monitor, index) => {
+          const checkType = getCheckType(monitor.spec)
+          const invalid = faults.has(getManifestKey(monitor))
+          const opened = index === openIndex
           return (
             // biome-ignore lint/suspicious/noArrayIndexKey: a name may be typed anew, and the form must stay
             <li key={index}>
               <UnstyledButton
                 className={classes.head}
                 aria-expanded={opened}
-                onClick={() => setOpen(opened ? -1 : index)}
+                onClick={() => setOpenIndex(opened ? -1 : index)}
               >
                 <span>
-                  <b className={wrong ? 'warn' : undefined}>{one.metadata.name}</b>{' '}
-                  <span className="quiet small">{watches && name(watches)}</span>
-                  {!opened && <span className="small quiet"> · {sentencesOf(one, t)[0]}</span>}
+                  <b className={invalid ? 'warn' : undefined}>{monitor.metadata.name}</b>{' '}
+                  <span className="quiet small">{checkType && getLabel(checkType)}</span>
+                  {!opened && <span className="small quiet"> · {summarizeManifest(monitor, t)[0]}</span>}
                 </span>
-                {opened ? <Up size={18} /> : <Down size={18} />}
+                {opened ? <IconChevronUp size={18} /> : <IconChevronDown size={18} />}
               </UnstyledButton>
               {opened && (
                 <div className={classes.body}>
-                  <ObjectForm {...form} one={one} put={(next) => draft.put(next, one)} />
+                  <ObjectForm
+                    {...formProps}
+                    manifest={monitor}
+                    onChange={(next) => draft.put(next, monitor)}
+                  />
                   <div style={{ marginTop: 12 }}>
                     <TryMonitor
                       cluster={draft.cluster}
                       group={draft.group}
-                      name={one.metadata.name}
-                      nodes={looksOn(one.spec.on, nodes, active)}
-                      given={one}
+                      name={monitor.metadata.name}
+                      nodes={getMonitorNodes(monitor.spec.on, nodes, active)}
+                      manifest={monitor}
                     />
                   </div>
                   <Button
@@ -82,8 +91,8 @@ export function Monitors({ form, active }: MonitorsProps) {
                     color="red"
                     variant="subtle"
                     onClick={() => {
-                      draft.set(draft.items.filter((other) => other !== one))
-                      setOpen(-1)
+                      draft.set(draft.items.filter((other) => other !== monitor))
+                      setOpenIndex(-1)
                     }}
                   >
                     {t('settings.remove')}
@@ -99,8 +108,8 @@ export function Monitors({ form, active }: MonitorsProps) {
 }
 
 /** The field that says what is watched. */
-function watchedBy(spec: object): string | undefined {
+function getCheckType(spec: object): string | undefined {
   const message = SPECS.get('Monitor')
-  const names = message ? (unionsOf(message)[0]?.names ?? []) : []
+  const names = message ? (getUnions(message)[0]?.names ?? []) : []
   return names.find((name) => name in spec)
 }

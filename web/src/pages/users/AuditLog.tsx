@@ -1,35 +1,35 @@
 import { Alert, Button } from '@mantine/core'
 import { useInfiniteQuery } from '@tanstack/react-query'
-import { ask } from '../../api/client'
+import { rpc } from '../../api/client'
 import { Panel } from '../../components/Panel'
 import { People } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
+import { useI18n } from '../../i18n/format'
 import classes from '../notifications/SettingRow.module.css'
-import { LOG } from './queryKeys'
+import { AUDIT_LOG_KEY } from './queryKeys'
 
 /** Who changed what in the manager. Changes in a cluster stand in its own history. */
-export function Log() {
-  const { t, said, time, fullTime } = useWords()
+export function AuditLog() {
+  const { t, localize, time, fullTime } = useI18n()
   const log = useInfiniteQuery({
-    queryKey: LOG,
-    queryFn: ({ pageParam }) => ask(People.method.log, { before: pageParam }),
+    queryKey: AUDIT_LOG_KEY,
+    queryFn: ({ pageParam }) => rpc(People.method.log, { before: pageParam }),
     initialPageParam: '',
     getNextPageParam: (last) => last.before || undefined,
   })
-  const deeds = log.data?.pages.flatMap((page) => page.deeds) ?? []
+  const entries = log.data?.pages.flatMap((page) => page.deeds) ?? []
   return (
     <Panel title={t('people.log')}>
-      {log.error && <Alert color="red">{said(log.error.message)}</Alert>}
+      {log.error && <Alert color="red">{localize(log.error.message)}</Alert>}
       <ol>
-        {deeds.map((deed) => (
-          <li key={deed.id} className={classes.line}>
-            <span className="quiet" title={fullTime(deed.time)} style={{ minWidth: 92 }}>
-              {time(deed.time)}
+        {entries.map((entry) => (
+          <li key={entry.id} className={classes.line}>
+            <span className="quiet" title={fullTime(entry.time)} style={{ minWidth: 92 }}>
+              {time(entry.time)}
             </span>
             <span className={classes.text}>
-              <b>{deed.person}</b> {said(deed.what)}
+              <b>{entry.person}</b> {localize(entry.what)}
             </span>
-            <span className="quiet small">{deed.address}</span>
+            <span className="quiet small">{entry.address}</span>
           </li>
         ))}
       </ol>

@@ -1,33 +1,37 @@
 import { Button, Modal, Select } from '@mantine/core'
 import { useState } from 'react'
-import { Command } from '../../components/CodeBlock'
+import { CodeBlock } from '../../components/CodeBlock'
 import type { Person, Standing } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
-import { type Alike, alike, giving, ROLES, type Role } from '../../state/access'
-import { usePicture } from '../../state/liveStore'
+import { useI18n } from '../../i18n/format'
+import { type AccessSummary, buildGrantCommand, ROLES, type Role, summarizeAccess } from '../../state/access'
+import { useSnapshot } from '../../state/liveStore'
 
 /** What somebody may do in each cluster; where it is nothing, what to type so that he may. */
-export function Standings({ person }: { person: Person }) {
-  const { t } = useWords()
-  const name = useClusterName()
-  const [without, setWithout] = useState<Standing[]>()
-  const told = (one: Alike) =>
+export function UserAccess({ user }: { user: Person }) {
+  const { t } = useI18n()
+  const getClusterName = useClusterName()
+  const [grantTargets, setGrantTargets] = useState<Standing[]>()
+  const describeRoles = (summary: AccessSummary) =>
     [
-      one.role && t(`people.role${one.role}`),
-      ...one.groups.map(([group, role]) => t('people.inGroup', { group, role: t(`people.role${role}`) })),
+      summary.role && t(`people.role${summary.role}`),
+      ...summary.groups.map(([group, role]) => t('people.inGroup', { group, role: t(`people.role${role}`) })),
     ]
       .filter(Boolean)
       .join(', ')
   return (
     <ul className="small">
-      {alike(person.standings).map((one) => {
-        const none = one.clusters.filter((cluster) => cluster.access)
+      {summarizeAccess(user.standings).map((summary) => {
+        const withoutAccess = summary.clusters.filter((cluster) => cluster.access)
         return (
-          <li key={one.clusters[0]?.cluster} className="row wrap" style={{ marginTop: 4 }}>
-            <span className="quiet">{one.clusters.map((cluster) => name(cluster.cluster)).join(', ')}</span>
-            <span className={none.length ? 'warn' : undefined}>{told(one) || t('people.none')}</span>
-            {none.length > 0 && (
-              <Button size="compact-xs" variant="default" onClick={() => setWithout(none)}>
+          <li key={summary.clusters[0]?.cluster} className="row wrap" style={{ marginTop: 4 }}>
+            <span className="quiet">
+              {summary.clusters.map((cluster) => getClusterName(cluster.cluster)).join(', ')}
+            </span>
+            <span className={withoutAccess.length ? 'warn' : undefined}>
+              {describeRoles(summary) || t('people.none')}
+            </span>
+            {withoutAccess.length > 0 && (
+              <Button size="compact-xs" variant="default" onClick={() => setGrantTargets(withoutAccess)}>
                 {t('people.give')}
               </Button>
             )}
@@ -35,35 +39,35 @@ export function Standings({ person }: { person: Person }) {
         )
       })}
       <Modal
-        opened={without !== undefined}
-        onClose={() => setWithout(undefined)}
-        title={t('people.giveTo', { name: person.name })}
+        opened={grantTargets !== undefined}
+        onClose={() => setGrantTargets(undefined)}
+        title={t('people.giveTo', { name: user.name })}
         closeButtonProps={{ 'aria-label': t('offer.close') }}
         size="lg"
       >
-        {without && <Giving person={person} standings={without} />}
+        {grantTargets && <GrantForm user={user} entries={grantTargets} />}
       </Modal>
     </ul>
   )
 }
 
 /** The manager gives no rights: an administrator of the cluster does, there. */
-function Giving({ person, standings }: { person: Person; standings: Standing[] }) {
-  const { t } = useWords()
-  const name = useClusterName()
-  const [cluster, setCluster] = useState(standings[0]?.cluster ?? '')
+function GrantForm({ user, entries }: { user: Person; entries: Standing[] }) {
+  const { t } = useI18n()
+  const getClusterName = useClusterName()
+  const [cluster, setCluster] = useState(entries[0]?.cluster ?? '')
   const [role, setRole] = useState<Role>('Operator')
   const [group, setGroup] = useState('')
-  const there = standings.find((one) => one.cluster === cluster)
-  const groups = Object.keys(there?.directory ?? {}).sort()
-  const who = group ? { directoryGroup: group } : { person: person.name }
-  const access = (group ? there?.directory[group] : there?.access) ?? ''
+  const selected = entries.find((entry) => entry.cluster === cluster)
+  const groups = Object.keys(selected?.directory ?? {}).sort()
+  const subject = group ? { directoryGroup: group } : { person: user.name }
+  const access = (group ? selected?.directory[group] : selected?.access) ?? ''
   return (
     <div className="stack">
-      {standings.length > 1 && (
+      {entries.length > 1 && (
         <Select
           label={t('word.cluster')}
-          data={standings.map((one) => ({ value: one.cluster, label: name(one.cluster) }))}
+          data={entries.map((entry) => ({ value: entry.cluster, label: getClusterName(entry.cluster) }))}
           value={cluster}
           onChange={(value) => value && setCluster(value)}
           allowDeselect={false}
@@ -74,8 +78,8 @@ function Giving({ person, standings }: { person: Person; standings: Standing[] }
         <Select
           label={t('people.forWhom')}
           data={[
-            { value: '', label: person.name },
-            ...groups.map((one) => ({ value: one, label: t('people.everybody', { group: one }) })),
+            { value: '', label: user.name },
+            ...groups.map((option) => ({ value: option, label: t('people.everybody', { group: option }) })),
           ]}
           value={group}
           onChange={(value) => setGroup(value ?? '')}
@@ -85,17 +89,20 @@ function Giving({ person, standings }: { person: Person; standings: Standing[] }
       <Select
         label={t('people.role')}
         description={t(`people.may${role}`)}
-        data={ROLES.map((one) => ({ value: one, label: t(`people.role${one}`) }))}
+        data={ROLES.map((option) => ({ value: option, label: t(`people.role${option}`) }))}
         value={role}
         onChange={(value) => value && setRole(value as Role)}
         allowDeselect={false}
       />
-      <Command about={t('people.type', { cluster: name(cluster) })} text={giving(who, access, role)} />
+      <CodeBlock
+        description={t('people.type', { cluster: getClusterName(cluster) })}
+        text={buildGrantCommand(subject, access, role)}
+      />
     </div>
   )
 }
 
 function useClusterName(): (id: string) => string {
-  const { clusters } = usePicture()
+  const { clusters } = useSnapshot()
   return (id) => clusters.get(id)?.name ?? id
 }

@@ -1,23 +1,23 @@
 import { ActionIcon, Alert, Menu } from '@mantine/core'
-import Dots from '@tabler/icons-react/icons/IconDots'
-import { ask } from '../../api/client'
+import IconDots from '@tabler/icons-react/icons/IconDots'
+import { rpc } from '../../api/client'
 import { Health } from '../../components/Health'
 import { People, type Person } from '../../generated/hasys/manager/v1/manager_pb'
-import { useWords } from '../../i18n/format'
+import { useI18n } from '../../i18n/format'
 import { useVisitor } from '../../state/visitor'
 import classes from '../notifications/SettingRow.module.css'
-import { useSaving } from '../notifications/useSave'
-import { LOG, PEOPLE } from './queryKeys'
-import { Standings } from './UserAccess'
+import { useSave } from '../notifications/useSave'
+import { AUDIT_LOG_KEY, USERS_KEY } from './queryKeys'
+import { UserAccess } from './UserAccess'
 
 /** Somebody, what he may do, and what an administrator can change about his account. */
-export function PersonLine({ person, invite }: { person: Person; invite: () => Promise<void> }) {
-  const { t, said, time } = useWords()
-  const own = useVisitor().name === person.name
-  const { run, busy, trouble } = useSaving(PEOPLE, LOG)
-  const { name, administrator, locked } = person
-  const put = (change: { administrator?: boolean; locked?: boolean }) =>
-    run(() => ask(People.method.put, { name, administrator, locked, ...change }))
+export function UserRow({ user, onInvite }: { user: Person; onInvite: () => Promise<void> }) {
+  const { t, localize, time } = useI18n()
+  const isSelf = useVisitor().name === user.name
+  const { run, busy, errorMessage } = useSave(USERS_KEY, AUDIT_LOG_KEY)
+  const { name, administrator, locked } = user
+  const updateUser = (change: { administrator?: boolean; locked?: boolean }) =>
+    run(() => rpc(People.method.put, { name, administrator, locked, ...change }))
   return (
     <li className={classes.line} data-off={locked || undefined} style={{ alignItems: 'flex-start' }}>
       <div className={classes.text}>
@@ -25,42 +25,40 @@ export function PersonLine({ person, invite }: { person: Person; invite: () => P
           <span className="name">{name}</span>
           {administrator && <span className="quiet">{t('people.administrator')}</span>}
           {locked && <Health condition="stopped">{t('people.locked')}</Health>}
-          {person.invited && !person.seen && <Health condition="alone">{t('people.invited')}</Health>}
-          {person.seen && (
-            <span className="quiet small">{t('account.seen', { time: time(person.seen) })}</span>
-          )}
+          {user.invited && !user.seen && <Health condition="alone">{t('people.invited')}</Health>}
+          {user.seen && <span className="quiet small">{t('account.seen', { time: time(user.seen) })}</span>}
         </div>
-        {person.groups.length > 0 && (
-          <div className="quiet small">{t('people.groups', { groups: person.groups.join(', ') })}</div>
+        {user.groups.length > 0 && (
+          <div className="quiet small">{t('people.groups', { groups: user.groups.join(', ') })}</div>
         )}
-        <Standings person={person} />
-        {trouble && (
+        <UserAccess user={user} />
+        {errorMessage && (
           <Alert color="red" role="alert" mt="xs" p="xs">
-            {said(trouble)}
+            {localize(errorMessage)}
           </Alert>
         )}
       </div>
       <Menu position="bottom-end">
         <Menu.Target>
           <ActionIcon variant="subtle" color="gray" loading={busy} aria-label={t('people.change', { name })}>
-            <Dots size={18} />
+            <IconDots size={18} />
           </ActionIcon>
         </Menu.Target>
         <Menu.Dropdown>
-          <Menu.Item onClick={() => run(invite)}>{t('people.newLink')}</Menu.Item>
-          <Menu.Item onClick={() => put({ administrator: !administrator })}>
+          <Menu.Item onClick={() => run(onInvite)}>{t('people.newLink')}</Menu.Item>
+          <Menu.Item onClick={() => updateUser({ administrator: !administrator })}>
             {t(administrator ? 'people.notAdministrator' : 'people.makeAdministrator')}
           </Menu.Item>
-          {!own && (
+          {!isSelf && (
             <>
-              <Menu.Item onClick={() => put({ locked: !locked })}>
+              <Menu.Item onClick={() => updateUser({ locked: !locked })}>
                 {t(locked ? 'people.unlock' : 'people.lock')}
               </Menu.Item>
               <Menu.Item
                 color="red"
                 onClick={() => {
                   if (window.confirm(t('people.sure', { name })))
-                    run(() => ask(People.method.delete, { name }))
+                    run(() => rpc(People.method.delete, { name }))
                 }}
               >
                 {t('people.delete')}

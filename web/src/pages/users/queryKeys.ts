@@ -1,2 +1,2 @@
-export const PEOPLE = ['people']
-export const LOG = ['people-log']
+export const USERS_KEY = ['people']
+export const AUDIT_LOG_KEY = ['people-log']
