@@ -119,10 +119,10 @@ function StartupScreen({ errorMessage, onRetry }: { errorMessage: string; onRetr
       {errorMessage ? (
         <div className="stack" style={{ alignItems: 'center' }}>
           <p>{localize(errorMessage)}</p>
-          <Button onClick={onRetry}>{t('frame.again')}</Button>
+          <Button onClick={onRetry}>{t('layout.retry')}</Button>
         </div>
       ) : (
-        <Loader role="img" aria-label={t('frame.loading')} />
+        <Loader role="img" aria-label={t('layout.loading')} />
       )}
     </Center>
   )

@@ -50,11 +50,11 @@ export function AcknowledgeButton({
           title={acknowledgement?.person ? fullTime(acknowledgement.time) : undefined}
         >
           {acknowledgement?.person
-            ? t(acknowledgement.word ? 'acknowledge.byWord' : 'acknowledge.by', {
+            ? t(acknowledgement.word ? 'acknowledge.byWithNote' : 'acknowledge.by', {
                 name: acknowledgement.person,
                 word: acknowledgement.word,
               })
-            : t('acknowledge.do')}
+            : t('acknowledge.submit')}
         </Button>
       </Popover.Target>
       <Popover.Dropdown>
@@ -71,7 +71,7 @@ export function AcknowledgeButton({
                 loading={mutation.isPending}
                 onClick={() => mutation.mutate(true)}
               >
-                {t('acknowledge.back')}
+                {t('acknowledge.withdraw')}
               </Button>
             )}
           </div>
@@ -84,7 +84,7 @@ export function AcknowledgeButton({
             }}
           >
             <TextInput
-              label={t('acknowledge.word')}
+              label={t('acknowledge.note')}
               description={t('acknowledge.hint')}
               maxLength={200}
               value={note}
@@ -92,7 +92,7 @@ export function AcknowledgeButton({
               autoComplete="off"
             />
             <Button type="submit" size="xs" loading={mutation.isPending}>
-              {t('acknowledge.do')}
+              {t('acknowledge.submit')}
             </Button>
           </form>
         )}

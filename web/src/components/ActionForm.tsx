@@ -66,8 +66,8 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
         startMutation.mutate()
       }}
     >
-      <p>{t(`offer.${action.name}Ask`, { name: subject, node: choice })}</p>
-      {isDangerous && <Alert color="red">{t(`offer.${action.name}Danger`, { name: subject })}</Alert>}
+      <p>{t(`action.${action.name}Ask`, { name: subject, node: choice })}</p>
+      {isDangerous && <Alert color="red">{t(`action.${action.name}Danger`, { name: subject })}</Alert>}
       {action.choices && action.choices.length > 1 && (
         <ChoiceList
           action={action}
@@ -85,7 +85,7 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
         <Checkbox
           key={risk}
           color="red"
-          label={t(`offer.${risk}`, { node: choice })}
+          label={t(`action.${risk}`, { node: choice })}
           checked={accepted.includes(risk)}
           onChange={(event) => setAccepted(setRiskAccepted(accepted, risk, event.currentTarget.checked))}
         />
@@ -95,22 +95,22 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
           {action.time && (
             <TextInput
               type="datetime-local"
-              label={t(`offer.${action.time}`)}
-              description={t(`offer.${action.time}Hint`, { zone })}
+              label={t(`action.${action.time}`)}
+              description={t(`action.${action.time}Hint`, { zone })}
               value={scheduledTime}
               onChange={(event) => setScheduledTime(event.currentTarget.value)}
             />
           )}
           <TextInput
-            label={t('offer.reason')}
-            placeholder={t('offer.reasonHint')}
+            label={t('action.reason')}
+            placeholder={t('action.reasonHint')}
             value={reason}
             maxLength={256}
             onChange={(event) => setReason(event.currentTarget.value)}
           />
           {isDangerous && (
             <TextInput
-              label={t('offer.type', { word: action.confirmationText })}
+              label={t('action.type', { word: action.confirmationText })}
               value={confirmation}
               autoComplete="off"
               onChange={(event) => setConfirmation(event.currentTarget.value)}
@@ -123,7 +123,7 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
           )}
           <div className={classes.buttons}>
             <Button variant="default" onClick={onClose}>
-              {t('offer.no')}
+              {t('action.no')}
             </Button>
             <Button
               type="submit"
@@ -133,7 +133,7 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
                 forecast.data?.refused || (isDangerous && confirmation.trim() !== action.confirmationText)
               }
             >
-              {t(`offer.${action.name}`)}
+              {t(`action.${action.name}`)}
             </Button>
           </div>
         </>
@@ -162,7 +162,7 @@ function ChoiceList({ action, choice, onSelect, forecast, subject }: ChoiceListP
   const { t, localize } = useI18n()
   const groupForecast = forecast?.groups.find((group) => group.name === subject)
   return (
-    <Radio.Group label={t(`offer.${action.field}`)} value={choice} onChange={onSelect}>
+    <Radio.Group label={t(`action.${action.field}`)} value={choice} onChange={onSelect}>
       <div className={classes.choices}>
         {action.choices?.map((option) => {
           const obstacle = groupForecast?.obstacles[option] || groupForecast?.gates[option]
@@ -170,7 +170,7 @@ function ChoiceList({ action, choice, onSelect, forecast, subject }: ChoiceListP
             <Radio
               key={option}
               value={option}
-              label={option || t(`offer.${action.field}Any`)}
+              label={option || t(`action.${action.field}Any`)}
               description={obstacle && <span className="warn">{localize(obstacle)}</span>}
             />
           )
@@ -186,23 +186,23 @@ function Forecast({ response, error }: { response?: WhatIfResponse; error?: stri
   if (!response)
     return (
       <p className="quiet small">
-        {error ? t('offer.unforeseen', { why: localize(error) }) : t('frame.loading')}
+        {error ? t('action.noForecast', { why: localize(error) }) : t('layout.loading')}
       </p>
     )
   if (response.refused)
     return (
-      <Alert color="orange" title={t('offer.refused')}>
+      <Alert color="orange" title={t('action.refused')}>
         {localize(response.message)}
       </Alert>
     )
   return (
     <div className={classes.forecast} aria-live="polite">
-      <b>{t('offer.then')}</b>
+      <b>{t('action.effects')}</b>
       {response.message && <p>{localize(response.message)}</p>}
       {response.groups.map((group) => (
         <GroupChange key={group.name} group={group} />
       ))}
-      {!response.groups.length && !response.message && <p>{t('offer.nothingMoves')}</p>}
+      {!response.groups.length && !response.message && <p>{t('action.nothingMoves')}</p>}
     </div>
   )
 }
@@ -211,21 +211,21 @@ function GroupChange({ group }: { group: GroupForecast }) {
   const { t, localize, duration } = useI18n()
   const moves = group.node !== group.target
   const times = [
-    group.expected && t('offer.expected', { time: duration(group.expected) }),
-    group.longest && t('offer.longest', { time: duration(group.longest) }),
+    group.expected && t('action.expected', { time: duration(group.expected) }),
+    group.longest && t('action.longest', { time: duration(group.longest) }),
   ].filter(Boolean)
   return (
     <div>
       <p>
         <b>{group.name}</b>{' '}
         {moves
-          ? `${group.node || t('overview.nobody')} → ${group.target || t('overview.nobody')}`
-          : t('offer.stays', { node: group.node || t('overview.nobody') })}
+          ? `${group.node || t('overview.nowhere')} → ${group.target || t('overview.nowhere')}`
+          : t('action.stays', { node: group.node || t('overview.nowhere') })}
       </p>
-      {moves && times.length > 0 && <p>{t('offer.outage', { times: times.join(', ') })}</p>}
+      {moves && times.length > 0 && <p>{t('action.outage', { times: times.join(', ') })}</p>}
       {group.reason && <p className={moves && group.target ? undefined : 'warn'}>{localize(group.reason)}</p>}
       {group.alone && group.target && (
-        <p className="warn">{t('offer.alone', { why: localize(group.alone) })}</p>
+        <p className="warn">{t('action.alone', { why: localize(group.alone) })}</p>
       )}
     </div>
   )
@@ -236,7 +236,7 @@ function CommandFallback({ text }: { text: string }) {
   const { t } = useI18n()
   return (
     <div>
-      <p>{t('offer.command')}</p>
+      <p>{t('action.command')}</p>
       <ShellCommand text={text} />
     </div>
   )

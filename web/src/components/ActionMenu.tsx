@@ -25,24 +25,24 @@ export function ActionMenu({ cluster, actions, permissions }: ActionMenuProps) {
   const secondary = permitted.filter((action) => action !== primary)
   return (
     <div className="row">
-      {primary && <Button onClick={() => setOpenAction(primary)}>{t(`offer.${primary.name}`)}</Button>}
+      {primary && <Button onClick={() => setOpenAction(primary)}>{t(`action.${primary.name}`)}</Button>}
       {secondary.length + adminActions.length > 0 && (
         <Menu position="bottom-end" width={260}>
           <Menu.Target>
             <Button variant="default" leftSection={<IconDots size={18} />}>
-              {t('offer.more')}
+              {t('action.more')}
             </Button>
           </Menu.Target>
           <Menu.Dropdown>
             {secondary.map((action) => (
               <Menu.Item key={action.name} onClick={() => setOpenAction(action)}>
-                {t(`offer.${action.name}`)}
+                {t(`action.${action.name}`)}
               </Menu.Item>
             ))}
-            {adminActions.length > 0 && <Menu.Label>{t('offer.emergency')}</Menu.Label>}
+            {adminActions.length > 0 && <Menu.Label>{t('action.emergency')}</Menu.Label>}
             {adminActions.map((action) => (
               <Menu.Item key={action.name} c="var(--bad)" onClick={() => setOpenAction(action)}>
-                {t(`offer.${action.name}`)}
+                {t(`action.${action.name}`)}
               </Menu.Item>
             ))}
           </Menu.Dropdown>
@@ -79,9 +79,9 @@ export function ActionDialog({
     <Modal
       opened
       onClose={onClose}
-      title={t(`offer.${action.name}`)}
+      title={t(`action.${action.name}`)}
       size="lg"
-      closeButtonProps={{ 'aria-label': t('offer.close') }}
+      closeButtonProps={{ 'aria-label': t('action.close') }}
       closeOnClickOutside={false}
       styles={{ title: { fontWeight: 650, fontSize: '1.125rem' } }}
     >

@@ -30,7 +30,7 @@ export function AddCluster() {
         onClose={close}
         title={t('clusters.add')}
         size="lg"
-        closeButtonProps={{ 'aria-label': t('offer.close') }}
+        closeButtonProps={{ 'aria-label': t('action.close') }}
       >
         <form
           className="stack"
@@ -40,7 +40,7 @@ export function AddCluster() {
           }}
         >
           <div>
-            <p>{t('clusters.type')}</p>
+            <p>{t('clusters.runCommand')}</p>
             <ShellCommand text="hasys manager invite" />
           </div>
           <Textarea

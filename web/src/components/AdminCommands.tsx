@@ -10,10 +10,10 @@ export function AdminCommands({ commands }: { commands: Record<string, string> }
   const names = Object.keys(commands)
   const [name, setName] = useState(names[0] ?? '')
   return (
-    <Panel title={t('typed.title')}>
+    <Panel title={t('cli.title')}>
       <Select
-        label={t('typed.what')}
-        data={names.map((value) => ({ value, label: t(`typed.${value}`) }))}
+        label={t('cli.what')}
+        data={names.map((value) => ({ value, label: t(`cli.${value}`) }))}
         value={name}
         onChange={(value) => value && setName(value)}
         allowDeselect={false}

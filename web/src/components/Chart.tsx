@@ -95,7 +95,7 @@ export function Chart(props: ChartProps) {
           { ...axis, size: LEFT_MARGIN_PX, space: 30, values: (_, ticks) => ticks.map(formatValue) },
         ],
         series: [
-          { label: t('frame.time'), value: (_, time) => (time ? fullFormat.format(time * 1000) : '') },
+          { label: t('layout.time'), value: (_, time) => (time ? fullFormat.format(time * 1000) : '') },
           ...lines.map((line) => ({
             label: line.label,
             stroke: getColor(line.color),

@@ -24,7 +24,7 @@ export function CodeBlock({ description, text }: CodeBlockProps) {
               variant="default"
               size={32}
               onClick={copy}
-              aria-label={t('offer.copy')}
+              aria-label={t('action.copy')}
               style={{ position: 'absolute', top: 6, right: 6 }}
             >
               {copied ? <IconCheck size={16} /> : <IconCopy size={16} />}

@@ -29,7 +29,7 @@ export function ConfirmButton({ title, confirmationText, onConfirm, children }: 
         onClose={() => setOpen(false)}
         title={title}
         size="lg"
-        closeButtonProps={{ 'aria-label': t('offer.close') }}
+        closeButtonProps={{ 'aria-label': t('action.close') }}
       >
         <form
           className="stack"
@@ -40,7 +40,7 @@ export function ConfirmButton({ title, confirmationText, onConfirm, children }: 
         >
           {children}
           <TextInput
-            label={t('offer.type', { word: confirmationText })}
+            label={t('action.type', { word: confirmationText })}
             value={input}
             autoComplete="off"
             onChange={(event) => setInput(event.currentTarget.value)}
@@ -52,7 +52,7 @@ export function ConfirmButton({ title, confirmationText, onConfirm, children }: 
           )}
           <div className="row" style={{ justifyContent: 'flex-end' }}>
             <Button variant="default" onClick={() => setOpen(false)}>
-              {t('offer.no')}
+              {t('action.no')}
             </Button>
             <Button
               type="submit"

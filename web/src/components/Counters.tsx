@@ -25,7 +25,7 @@ export function Counters({ label, total, counts, selected, onSelect }: CountersP
   return (
     <fieldset className={classes.all} aria-label={label}>
       <button type="button" className={classes.one} aria-pressed={!selected} onClick={() => onSelect('')}>
-        <b>{number(total)}</b> {t('word.all')}
+        <b>{number(total)}</b> {t('common.all')}
       </button>
       {counts
         .filter((counter) => counter.count > 0 || counter.key === selected)

@@ -13,7 +13,7 @@ export function DeleteGroup({ cluster, name, allowed }: { cluster: string; name:
   if (!allowed)
     return (
       <div className="small">
-        <p className="quiet">{t('settings.deleteTyped')}</p>
+        <p className="quiet">{t('settings.deleteDenied')}</p>
         <ShellCommand text={`hasys delete group ${name}`} />
       </div>
     )
@@ -24,7 +24,7 @@ export function DeleteGroup({ cluster, name, allowed }: { cluster: string; name:
   return (
     <div>
       <ConfirmButton title={t('settings.delete')} confirmationText={name} onConfirm={deleteGroup}>
-        <p>{t('settings.deleteWhy', { name })}</p>
+        <p>{t('settings.deleteHint', { name })}</p>
       </ConfirmButton>
     </div>
   )

@@ -47,7 +47,7 @@ export function DrillPanel({
       ) : (
         <p>{t('drill.never')}</p>
       )}
-      {view.drillOverdue && <p className="warn">{t('drill.old')}</p>}
+      {view.drillOverdue && <p className="warn">{t('drill.overdue')}</p>}
       {drill && <DrillSteps report={drill} />}
       {open && action && (
         <ActionDialog

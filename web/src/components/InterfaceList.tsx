@@ -35,7 +35,7 @@ export function InterfaceList({ node }: { node: NodeView }) {
         <li key={address} data-health="alone">
           <span className={classes.dot} aria-hidden />
           <span>{address}</span>
-          <b className="warn">{t('node.cut')}</b>
+          <b className="warn">{t('node.unreachable')}</b>
         </li>
       ))}
     </ul>

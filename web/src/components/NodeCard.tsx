@@ -52,7 +52,7 @@ function LoadSparklines({ cluster, node }: { cluster: string; node: string }) {
       {(['cpu', 'memory'] as const).map((metric) => (
         <div key={metric}>
           <div className="row apart small">
-            <span className="quiet">{t(`word.${metric}`)}</span>
+            <span className="quiet">{t(`common.${metric}`)}</span>
             <b>{percent(series[metric].at(-1) ?? 0)}</b>
           </div>
           <Sparkline values={series[metric]} height={36} />

@@ -8,7 +8,7 @@ export function NotFound({ name }: { name?: string }) {
   return (
     <div className="stack" style={{ alignItems: 'center', paddingTop: 80, textAlign: 'center' }}>
       <Title order={1} size="h3">
-        {name ? t('frame.gone', { what: name }) : t('frame.missing')}
+        {name ? t('layout.gone', { what: name }) : t('layout.missing')}
       </Title>
       <Button component={Link} href="/" variant="light">
         {t('menu.overview')}

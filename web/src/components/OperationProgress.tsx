@@ -51,13 +51,13 @@ export function OperationProgress({
     action.name === 'drill' && isNewDrill(view?.drill?.began, previousDrillStart) ? view?.drill : undefined
   const ResultIcon = succeeded ? IconCircleCheck : IconAlertOctagon
   const getStatusText = () => {
-    if (planned) return t('planned.moveAny', { time: time(operationQuery.data?.spec?.at) })
+    if (planned) return t('scheduled.moveAny', { time: time(operationQuery.data?.spec?.at) })
     if (finished && drill)
-      return t(succeeded ? 'drill.proven' : 'drill.not', { group: name, node: drill.node })
+      return t(succeeded ? 'drill.proven' : 'drill.notProven', { group: name, node: drill.node })
     if (!finished || !succeeded || !view || action.name === 'drill') return localize(status?.message ?? '')
     return view.active
-      ? t('offer.runsNow', { group: name, node: view.active })
-      : t('offer.runsNot', { group: name })
+      ? t('action.runningOn', { group: name, node: view.active })
+      : t('action.notRunning', { group: name })
   }
   return (
     <div className="stack">
@@ -75,12 +75,12 @@ export function OperationProgress({
           <b>
             {t(
               planned
-                ? 'offer.planned'
+                ? 'action.planned'
                 : finished
                   ? succeeded
-                    ? 'offer.done'
-                    : 'offer.failed'
-                  : 'offer.running',
+                    ? 'action.done'
+                    : 'action.failed'
+                  : 'action.running',
             )}
           </b>
           <p>
@@ -88,21 +88,21 @@ export function OperationProgress({
             {finished &&
               status?.duration &&
               durationMs(status.duration) > 0 &&
-              t('offer.took', { time: duration(status.duration) })}
+              t('action.took', { time: duration(status.duration) })}
           </p>
           {operationQuery.error && !finished && (
             <p className="warn">{localize(operationQuery.error.message)}</p>
           )}
         </div>
       </div>
-      {action.name === 'drill' && !finished && <p className="quiet">{t('drill.takes')}</p>}
+      {action.name === 'drill' && !finished && <p className="quiet">{t('drill.durationHint')}</p>}
       {finished && drill && <DrillSteps report={drill} />}
       <ProgressEvents
         events={cluster.events.filter((event) => isLater(event, afterEvent) && isAbout(event, action))}
       />
       <div style={{ textAlign: 'right' }}>
         <Button variant={finished ? 'filled' : 'default'} onClick={onClose} data-autofocus>
-          {t(finished ? 'offer.close' : 'offer.leave')}
+          {t(finished ? 'action.close' : 'action.leave')}
         </Button>
       </div>
     </div>

@@ -36,7 +36,7 @@ export function ProtectionChecklist({
     [
       !isAutoFailoverOff(view),
       isAutoFailoverOff(view)
-        ? t('protection.byHand')
+        ? t('protection.manual')
         : bound
           ? t('protection.within', { time: bound })
           : t('protection.auto'),
@@ -72,7 +72,9 @@ export function ProtectionChecklist({
   if (needs.length)
     checks.push([
       !missing,
-      t(missing ? 'protection.lacks' : 'protection.needs', { names: missing || needs.join(', ') }),
+      t(missing ? 'protection.missingDependencies' : 'protection.needs', {
+        names: missing || needs.join(', '),
+      }),
     ])
   checks.push([
     failoverMonitors > 0,

@@ -18,28 +18,28 @@ export function QuorumAlert({ cluster, group }: { cluster: Cluster; group?: stri
   const held = [...cluster.groups.values()].flatMap(({ view }) => (view?.heldBy ? [view] : []))
   const isServing = held.some((view) => view.name === group)
   return (
-    <Alert color="red" title={t('majority.title')}>
-      <p>{t(cluster.view.policy || held.length ? 'majority.holds' : 'majority.stops')}</p>
+    <Alert color="red" title={t('quorum.title')}>
+      <p>{t(cluster.view.policy || held.length ? 'quorum.holds' : 'quorum.stops')}</p>
       {held.length > 0 && (
         <p>
-          {t('majority.serving', { names: held.map((view) => `${view.name} (${view.heldBy})`).join(', ') })}
+          {t('quorum.serving', { names: held.map((view) => `${view.name} (${view.heldBy})`).join(', ') })}
         </p>
       )}
       <p>
-        <b>{t('majority.start', { names: missing.join(', ') || localize('Unknown') })}</b>
+        <b>{t('quorum.start', { names: missing.join(', ') || localize('Unknown') })}</b>
       </p>
       <SiteList cluster={cluster} />
       {remoteNode && (
         <>
           <p style={{ marginTop: 8 }}>
-            {t('majority.site', { site: remoteNode.site || '-', node: remoteNode.name })}
+            {t('quorum.site', { site: remoteNode.site || '-', node: remoteNode.name })}
           </p>
           <ShellCommand text="hasys site recover" />
         </>
       )}
       {!remoteNode && group && survivor && !isServing && (
         <>
-          <p style={{ marginTop: 8 }}>{t('majority.word', { group, node: survivor.name })}</p>
+          <p style={{ marginTop: 8 }}>{t('quorum.forceFailover', { group, node: survivor.name })}</p>
           <ShellCommand text={`hasys failover ${group} --force --to ${survivor.name}`} />
         </>
       )}
@@ -51,8 +51,8 @@ export function QuorumAlert({ cluster, group }: { cluster: Cluster; group?: stri
 function CompetingSiteAlert({ cluster, competingSite }: { cluster: Cluster; competingSite: string }) {
   const { t } = useI18n()
   return (
-    <Alert color="red" title={t('majority.both')}>
-      <p>{t('majority.choose', { rival: competingSite })}</p>
+    <Alert color="red" title={t('quorum.competingSites')}>
+      <p>{t('quorum.choose', { rival: competingSite })}</p>
       <SiteList cluster={cluster} />
       <ShellCommand text="hasys site yield" />
     </Alert>
@@ -68,11 +68,11 @@ function SiteList({ cluster }: { cluster: Cluster }) {
     <ul style={{ margin: '8px 0' }}>
       {sites.map((site) => (
         <li key={site.name}>
-          <b>{site.name || t('majority.first')}</b> ({site.nodes.join(', ')}):{' '}
-          {t(site.unreachable ? 'majority.silent' : 'majority.heard')}
+          <b>{site.name || t('quorum.first')}</b> ({site.nodes.join(', ')}):{' '}
+          {t(site.unreachable ? 'quorum.unreachable' : 'quorum.reachable')}
           {site.activeGroups.length > 0 &&
-            ` ${t(site.unreachable ? 'majority.mayServe' : 'majority.ran', { names: site.activeGroups.join(', ') })}`}
-          {site.unreachable && !site.activeGroups.length && ` ${t('majority.mayStill')}`}
+            ` ${t(site.unreachable ? 'quorum.mayServe' : 'quorum.ran', { names: site.activeGroups.join(', ') })}`}
+          {site.unreachable && !site.activeGroups.length && ` ${t('quorum.mayStill')}`}
         </li>
       ))}
     </ul>

@@ -36,8 +36,8 @@ export function RecentOperations({
     .sort((a, b) => getCreationTime(b) - getCreationTime(a))
     .slice(0, MAX_OPERATIONS)
   return (
-    <Panel title={t('requests.title')} flush>
-      {!visible.length && <p className={`quiet small ${classes.none}`}>{t('requests.none')}</p>}
+    <Panel title={t('operations.title')} flush>
+      {!visible.length && <p className={`quiet small ${classes.none}`}>{t('operations.none')}</p>}
       <ol className={classes.all}>
         {visible.map(({ metadata, spec, status }) => (
           <li key={metadata?.name}>
@@ -45,7 +45,7 @@ export function RecentOperations({
             <time title={fullTime(metadata?.created)}>{time(metadata?.created)}</time>
             <span>
               <b>{spec?.actor}</b>{' '}
-              {[t(`requests.${Type[spec?.type ?? 0]}`), spec?.group, spec?.node, spec?.step]
+              {[t(`operations.${Type[spec?.type ?? 0]}`), spec?.group, spec?.node, spec?.step]
                 .filter(Boolean)
                 .join(' · ')}
               {spec?.reason && ` (${spec.reason})`}{' '}

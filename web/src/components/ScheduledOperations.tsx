@@ -33,7 +33,7 @@ export function ScheduledOperations({
         <li>
           <IconClock size={18} aria-hidden />
           <span title={fullTime(view.pausedUntil)}>
-            {t('planned.paused', { time: time(view.pausedUntil) })}
+            {t('scheduled.paused', { time: time(view.pausedUntil) })}
           </span>
         </li>
       )}
@@ -41,7 +41,7 @@ export function ScheduledOperations({
         <li key={scheduled.operation}>
           <IconClock size={18} aria-hidden />
           <span title={fullTime(scheduled.at)}>
-            {t(scheduled.node ? 'planned.move' : 'planned.moveAny', {
+            {t(scheduled.node ? 'scheduled.move' : 'scheduled.moveAny', {
               time: time(scheduled.at),
               node: scheduled.node,
             })}{' '}
@@ -54,7 +54,7 @@ export function ScheduledOperations({
               loading={cancel.isPending}
               onClick={() => cancel.mutate(scheduled.operation)}
             >
-              {t('planned.cancel')}
+              {t('scheduled.cancel')}
             </Button>
           )}
         </li>

@@ -13,7 +13,7 @@ export function ShellCommand({ text }: { text: string }) {
       </Code>
       <CopyButton value={text}>
         {({ copied, copy }) => (
-          <ActionIcon variant="default" size={36} onClick={copy} aria-label={t('offer.copy')}>
+          <ActionIcon variant="default" size={36} onClick={copy} aria-label={t('action.copy')}>
             {copied ? <IconCheck size={18} /> : <IconCopy size={18} />}
           </ActionIcon>
         )}

@@ -46,22 +46,22 @@ export function TryMonitor({ cluster, group, name, nodes, manifest }: TryMonitor
         leftSection={<IconEye size={14} />}
         loading={mutation.isPending}
         disabled={!nodes.length}
-        aria-label={t('try.of', { name })}
+        aria-label={t('monitorTest.of', { name })}
         onClick={() => mutation.mutate()}
       >
-        {t(manifest ? 'try.first' : 'try.now')}
+        {t(manifest ? 'monitorTest.first' : 'monitorTest.now')}
       </Button>
       <ul aria-live="polite" className="small">
         {mutation.data?.map((result) => (
           <li key={result.node} style={{ marginTop: 4 }}>
             <Health condition={result.refused ? 'silent' : result.error ? 'failed' : 'well'}>
-              {`${result.node}: ${result.error ? localize(result.error) : t('try.well')}${result.detail ? ` (${result.detail})` : ''}`}
+              {`${result.node}: ${result.error ? localize(result.error) : t('monitorTest.passed')}${result.detail ? ` (${result.detail})` : ''}`}
             </Health>
           </li>
         ))}
       </ul>
       {mutation.error instanceof PermissionDeniedError ? (
-        <CodeBlock description={t('try.denied')} text={mutation.error.message} />
+        <CodeBlock description={t('monitorTest.denied')} text={mutation.error.message} />
       ) : (
         mutation.error && (
           <p className="warn small" role="alert">

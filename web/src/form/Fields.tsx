@@ -173,7 +173,7 @@ function UnionInput({ union, message, path, data, onChange, selected }: UnionInp
   return (
     <>
       <Select
-        label={t('settings.either')}
+        label={t('settings.alternative')}
         description={field && getDescription(kind, `${path}.${field.name}`)}
         data={fields.map((option) => ({ value: option.name, label: getLabel(option.name) }))}
         value={selected ?? null}

@@ -88,7 +88,7 @@ export function ObjectForm({
           onChange={(path, value) => onChange(syncRestartSpec(withValue(manifest, path, value), draft.items))}
           omit={getHiddenFields(manifest)}
         />
-        <ul className="quiet small" aria-live="polite" aria-label={t('settings.means')}>
+        <ul className="quiet small" aria-live="polite" aria-label={t('settings.summary')}>
           {summarizeManifest(manifest, t).map((text) => (
             <li key={text}>{text}</li>
           ))}

@@ -140,7 +140,7 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
         </Button>
       </span>
       {validation.error && (
-        <Alert color="red" role="alert" className={classes.wide} title={t('review.wrong')}>
+        <Alert color="red" role="alert" className={classes.wide} title={t('review.invalid')}>
           {validation.error.message.split('\n').map((line) => (
             <p key={line}>{localize(line)}</p>
           ))}
@@ -151,7 +151,7 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
         onClose={close}
         size="xl"
         title={t('review.title')}
-        closeButtonProps={{ 'aria-label': t('offer.close') }}
+        closeButtonProps={{ 'aria-label': t('action.close') }}
       >
         {validation.data && (
           <div className="stack">
@@ -179,7 +179,7 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
               <>
                 {saveMutation.error && (
                   <Alert color="red" role="alert">
-                    {hasConflict ? t('review.overtaken') : localize(saveMutation.error.message)}
+                    {hasConflict ? t('review.conflict') : localize(saveMutation.error.message)}
                   </Alert>
                 )}
                 <div className="row" style={{ justifyContent: 'flex-end' }}>
@@ -248,7 +248,7 @@ function EffectList({ effects }: { effects: Effect[] }) {
   const disruptive = effects.filter((effect) => effect.disruptive)
   return (
     <div className={classes.effects} data-health={disruptive.length ? 'alone' : 'well'}>
-      <b>{t(disruptive.length ? 'review.felt' : 'review.unfelt')}</b>
+      <b>{t(disruptive.length ? 'review.disruptive' : 'review.nonDisruptive')}</b>
       <ul>
         {[...disruptive, ...effects.filter((effect) => !effect.disruptive)].map((effect) => (
           <li key={`${effect.kind} ${effect.name}`}>
@@ -272,7 +272,7 @@ function ChangeDiff({ change: { before, after } }: { change: Change }) {
       <span className="quiet">
         {t(`kind.${manifest.kind}`, { defaultValue: manifest.kind })}
         {!before && ` · ${t('review.new')}`}
-        {!after && ` · ${t('review.gone')}`}
+        {!after && ` · ${t('review.deleted')}`}
       </span>
       {lines.length > 0 && (
         <ul className={classes.lines}>

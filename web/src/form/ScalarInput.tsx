@@ -78,7 +78,7 @@ export function ScalarInput({ field, path, data, onChange }: InputProps) {
     ...inputProps,
     error:
       inputProps.error ||
-      (nodesMissing.length > 0 && t('settings.lacking', { nodes: nodesMissing.join(', ') })),
+      (nodesMissing.length > 0 && t('settings.missingOnNodes', { nodes: nodesMissing.join(', ') })),
     value: data ?? '',
     placeholder: defaultValue,
     autoComplete: 'off',

@@ -9,7 +9,7 @@ export const RESTARTABLE_KINDS = ['Application', 'Database', 'SystemdUnit', 'Pos
 export function summarizeManifest(manifest: Manifest, t: TFunction): string[] {
   if (manifest.kind === 'Group') return summarizeGroup(manifest.spec, t)
   if (manifest.kind === 'Monitor') return [summarizeMonitor(manifest, t)]
-  if (manifest.kind === 'Cluster') return [t('sentence.profile')]
+  if (manifest.kind === 'Cluster') return [t('summary.profile')]
   if (manifest.kind === 'Fencing') return summarizeFencing(manifest, t)
   return summarizeStep(manifest, t)
 }
@@ -19,19 +19,19 @@ function summarizeGroup(spec: FieldData, t: TFunction): string[] {
   const order = [...nodes].sort((a, b) => (b.priority ?? 0) - (a.priority ?? 0)).map((node) => node.name)
   const { mode, limit, failback, gates = [] } = spec.failover ?? {}
   const needs: string[] = spec.needs ?? []
-  const dependencyText = needs.length > 0 ? [t('sentence.needs', { names: needs.join(', ') })] : []
-  if (spec.mode === 'Farm') return [t('sentence.shared'), ...dependencyText]
+  const dependencyText = needs.length > 0 ? [t('summary.needs', { names: needs.join(', ') })] : []
+  if (spec.mode === 'Farm') return [t('summary.shared'), ...dependencyText]
   const sentences = [
     ...dependencyText,
-    order.length > 0 && t('sentence.begins', { node: order[0] }),
-    order.length === 1 && t('sentence.single'),
-    order.length > 1 && t(mode === 'Manual' ? 'sentence.manual' : 'sentence.auto'),
+    order.length > 0 && t('summary.begins', { node: order[0] }),
+    order.length === 1 && t('summary.single'),
+    order.length > 1 && t(mode === 'Manual' ? 'summary.manual' : 'summary.auto'),
     mode !== 'Manual' &&
       limit &&
-      t('sentence.limit', { count: limit.failovers ?? 3, time: limit.within ?? '10m' }),
+      t('summary.limit', { count: limit.failovers ?? 3, time: limit.within ?? '10m' }),
     order.length > 1 &&
-      (failback ? t('sentence.failback', { time: failback.quiet ?? '10m' }) : t('sentence.stays')),
-    gates.length > 0 && t('sentence.gates', { names: gates.join(', ') }),
+      (failback ? t('summary.failback', { time: failback.quiet ?? '10m' }) : t('summary.stays')),
+    gates.length > 0 && t('summary.gates', { names: gates.join(', ') }),
   ]
   return sentences.filter((text) => typeof text === 'string')
 }
@@ -41,26 +41,26 @@ function summarizeStep({ kind, metadata: { name }, spec }: Manifest, t: TFunctio
   const retries = spec.restart?.retries ?? 3
   const restartable = RESTARTABLE_KINDS.includes(kind)
   return [
-    after.length ? t('sentence.after', { name, names: after.join(', ') }) : t('sentence.first', { name }),
-    t(spec.onStartFailure === 'Continue' ? 'sentence.goesOn' : 'sentence.halts', { name }),
-    ...(restartable ? [t(retries ? 'sentence.dies' : 'sentence.diesOnce', { name, count: retries })] : []),
+    after.length ? t('summary.after', { name, names: after.join(', ') }) : t('summary.first', { name }),
+    t(spec.onStartFailure === 'Continue' ? 'summary.continues' : 'summary.halts', { name }),
+    ...(restartable ? [t(retries ? 'summary.dies' : 'summary.diesOnce', { name, count: retries })] : []),
   ]
 }
 
 function summarizeFencing({ metadata: { name }, spec }: Manifest, t: TFunction): string[] {
   const { agent = '', delay = '5s', wait = '0s', action } = spec
-  const first = t(action === 'Off' ? 'sentence.fencedOff' : 'sentence.fenced', { name, agent, time: delay })
-  return [first, wait === '0s' ? t('sentence.fenceNoWait') : t('sentence.fenceWait', { time: wait })]
+  const first = t(action === 'Off' ? 'summary.fencedOff' : 'summary.fenced', { name, agent, time: delay })
+  return [first, wait === '0s' ? t('summary.fenceNoWait') : t('summary.fenceWait', { time: wait })]
 }
 
 function summarizeMonitor({ metadata: { name }, spec }: Manifest, t: TFunction): string {
   const { action = 'Alert', failures = 3, interval = '5s', restart = {} } = spec
-  const first = t('sentence.bad', { name, count: failures, interval })
-  if (action !== 'Restart') return `${first} ${t(`sentence.then${action}`)}`
-  const restartText = t('sentence.thenRestart', {
-    what: restart.resource || t('sentence.itsCommand'),
+  const first = t('summary.checkFails', { name, count: failures, interval })
+  if (action !== 'Restart') return `${first} ${t(`summary.then${action}`)}`
+  const restartText = t('summary.thenRestart', {
+    what: restart.resource || t('summary.itsCommand'),
     count: restart.retries ?? 3,
     time: restart.startTime ?? '10s',
   })
-  return `${first} ${restartText} ${t(`sentence.last${restart.then ?? 'Failover'}`)}`
+  return `${first} ${restartText} ${t(`summary.last${restart.then ?? 'Failover'}`)}`
 }

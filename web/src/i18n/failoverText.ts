@@ -10,11 +10,11 @@ export function useFailoverText() {
     return {
       /** Why the loss of its node would not be survived. */
       describeRisk(view: GroupView): string {
-        if (view.heldBy) return t('reason.noMajority')
-        if (view.stopped) return localize(view.reason) || t('reason.stopped')
-        if (view.paused) return t('reason.paused')
-        if (view.failoverMode === 'Manual') return t('reason.manual')
-        return localize(view.alone || view.reason) || t('reason.alone')
+        if (view.heldBy) return t('failover.noMajority')
+        if (view.stopped) return localize(view.reason) || t('failover.stopped')
+        if (view.paused) return t('failover.paused')
+        if (view.failoverMode === 'Manual') return t('failover.manual')
+        return localize(view.alone || view.reason) || t('failover.alone')
       },
       /** Who would take over, and within what time. */
       describeFailover(view: GroupView): string {
@@ -23,7 +23,7 @@ export function useFailoverText() {
           .map(([node]) => node)
           .sort()
         const time = view.failoverBound ? duration(view.failoverBound) : ''
-        return t(time ? 'reason.takesWithin' : 'reason.takes', { node: standbys.join(', '), time })
+        return t(time ? 'failover.takesWithin' : 'failover.takes', { node: standbys.join(', '), time })
       },
     }
   }, [i18n])

@@ -58,13 +58,13 @@ export function AppLayout({ managerUpgraded }: { managerUpgraded: boolean }) {
       transitionDuration={0}
     >
       <a href="#content" className={classes.skip}>
-        {t('frame.skip')}
+        {t('layout.skip')}
       </a>
       <Deferred>
         <Search />
       </Deferred>
       <AppShell.Header className={classes.header}>
-        <Burger opened={open} onClick={toggle} hiddenFrom="sm" size="sm" aria-label={t('frame.menu')} />
+        <Burger opened={open} onClick={toggle} hiddenFrom="sm" size="sm" aria-label={t('layout.menu')} />
         <Link href="/" className={classes.brand}>
           <Logo size={26} />
           <span>hasys</span>
@@ -77,7 +77,7 @@ export function AppLayout({ managerUpgraded }: { managerUpgraded: boolean }) {
           <UserMenu />
         </div>
       </AppShell.Header>
-      <AppShell.Navbar className={classes.navbar} aria-label={t('frame.menu')}>
+      <AppShell.Navbar className={classes.navbar} aria-label={t('layout.menu')}>
         <Sidebar />
       </AppShell.Navbar>
       <AppShell.Main id="content" className={classes.main}>
@@ -117,7 +117,7 @@ function PageLoader() {
   const { t } = useI18n()
   return (
     <Center h={200}>
-      <Loader role="img" aria-label={t('frame.loading')} />
+      <Loader role="img" aria-label={t('layout.loading')} />
     </Center>
   )
 }
@@ -133,7 +133,7 @@ function UserMenu() {
           variant="subtle"
           color="gray"
           size={34}
-          aria-label={t('frame.user', { name: visitor.name })}
+          aria-label={t('layout.user', { name: visitor.name })}
         >
           <IconUserCircle size={20} />
         </ActionIcon>
@@ -141,13 +141,13 @@ function UserMenu() {
       <Menu.Dropdown>
         <Menu.Label>{visitor.name}</Menu.Label>
         <Menu.Item component={Link} href="/account" leftSection={<IconSettings size={16} />}>
-          {t('frame.account')}
+          {t('layout.account')}
         </Menu.Item>
         <Menu.Item
           leftSection={<IconLogout size={16} />}
           onClick={() => rpc(Door.method.logout, {}).then(updateVisitor, () => location.reload())}
         >
-          {t('frame.logout')}
+          {t('layout.logout')}
         </Menu.Item>
       </Menu.Dropdown>
     </Menu>

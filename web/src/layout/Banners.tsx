@@ -17,12 +17,12 @@ export function LiveIndicator() {
   const { t } = useI18n()
   const age = useSnapshotAge()
   const connected = useSnapshot().time > 0
-  const text = age ? t('frame.old', { count: age }) : t(connected ? 'frame.live' : 'frame.connecting')
+  const text = age ? t('layout.old', { count: age }) : t(connected ? 'layout.live' : 'layout.connecting')
   return (
     <span
       className={classes.freshness}
       data-health={age ? 'alone' : connected ? 'well' : 'silent'}
-      title={t('frame.liveHelp')}
+      title={t('layout.liveHelp')}
     >
       <span className={classes.dot} />
       <span className={age ? undefined : classes.word}>{text}</span>
@@ -49,23 +49,25 @@ export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
   return (
     <div className={classes.banners} aria-live="polite">
       {stale && (
-        <Alert color="red" icon={<IconPlugConnectedX />} title={t('frame.lost')}>
-          {snapshot.time ? t('frame.lostSince', { time: time(snapshot.time) }) : t('frame.never')}
+        <Alert color="red" icon={<IconPlugConnectedX />} title={t('layout.lost')}>
+          {snapshot.time ? t('layout.lostSince', { time: time(snapshot.time) }) : t('layout.never')}
         </Alert>
       )}
       {managerUpgraded && (
-        <Alert color="sea" title={t('frame.newer')}>
+        <Alert color="sea" title={t('layout.managerUpgraded')}>
           <Button size="compact-sm" onClick={() => location.reload()}>
-            {t('frame.reload')}
+            {t('layout.reload')}
           </Button>
         </Alert>
       )}
       {snapshot.error && !stale && (
-        <Alert color="orange" title={t('frame.noRoom')}>
+        <Alert color="orange" title={t('layout.writeFailed')}>
           {localize(snapshot.error)}
         </Alert>
       )}
-      {outdated && !stale && <Alert color="orange">{t('frame.older', { name: outdated.name })}</Alert>}
+      {outdated && !stale && (
+        <Alert color="orange">{t('layout.clusterOutdated', { name: outdated.name })}</Alert>
+      )}
       {administrator && path !== '/notifications' && <DeliveryWarning />}
       {!stale &&
         unreachable.slice(0, MAX_NAMED_CLUSTERS).map((cluster) => (
@@ -76,18 +78,18 @@ export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
                 {cluster.name}
               </Link>{' '}
               {cluster.lastSeen
-                ? t('frame.silentSince', {
+                ? t('layout.unreachableSince', {
                     time: time(cluster.lastSeen),
                     for: duration(snapshot.time - cluster.lastSeen),
                   })
-                : t('frame.silentEver')}{' '}
+                : t('layout.neverReached')}{' '}
               <span className="quiet">{localize(cluster.error)}</span>
             </span>
           </p>
         ))}
       {!stale && unreachable.length > MAX_NAMED_CLUSTERS && (
         <p className="quiet small">
-          {t('frame.moreSilent', { count: unreachable.length - MAX_NAMED_CLUSTERS })}
+          {t('layout.moreUnreachable', { count: unreachable.length - MAX_NAMED_CLUSTERS })}
         </p>
       )}
     </div>

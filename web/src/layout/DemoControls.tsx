@@ -21,9 +21,9 @@ export function DemoControls() {
     )
   const machines = Object.entries(demo.machines).sort()
   return (
-    <section className={classes.stage} aria-label={t('stage.title')}>
+    <section className={classes.stage} aria-label={t('demo.title')}>
       <div className={classes.machines}>
-        <strong>{t('stage.title')}</strong>
+        <strong>{t('demo.title')}</strong>
         {machines.map(([machine, on]) => (
           <Button
             key={machine}
@@ -33,18 +33,18 @@ export function DemoControls() {
             leftSection={on ? <IconPlug size={16} /> : <IconPlugX size={16} />}
             onClick={() => setPower(machine, !on)}
           >
-            {t(on ? 'stage.pull' : 'stage.plug', { machine })}
+            {t(on ? 'demo.pull' : 'demo.plug', { machine })}
           </Button>
         ))}
       </div>
       <p className={classes.client} data-health={demo.silent ? 'failed' : 'well'}>
         <span className={classes.dot} />
         <span>
-          {t(demo.silent ? 'stage.silent' : 'stage.answers', {
+          {t(demo.silent ? 'demo.noResponse' : 'demo.responding', {
             service: demo.service,
             for: duration(demo.silent),
           })}
-          {demo.outage && !demo.silent && <b> {t('stage.outage', { for: duration(demo.outage) })}</b>}
+          {demo.outage && !demo.silent && <b> {t('demo.outage', { for: duration(demo.outage) })}</b>}
         </span>
       </p>
       {errorMessage && <p role="alert">{localize(errorMessage)}</p>}

@@ -47,8 +47,8 @@ function ErrorFallback() {
   return (
     <Center mih={240} role="alert">
       <div className="stack" style={{ alignItems: 'center', maxWidth: 480, textAlign: 'center' }}>
-        <p>{t('frame.broken')}</p>
-        <Button onClick={() => location.reload()}>{t('frame.reload')}</Button>
+        <p>{t('layout.broken')}</p>
+        <Button onClick={() => location.reload()}>{t('layout.reload')}</Button>
       </div>
     </Center>
   )

@@ -45,7 +45,7 @@ export function ThemeToggle() {
     savePreferences({ theme: next })
   }
   return (
-    <ActionIcon variant="subtle" color="gray" size={34} onClick={toggle} aria-label={t(`frame.${next}`)}>
+    <ActionIcon variant="subtle" color="gray" size={34} onClick={toggle} aria-label={t(`layout.${next}`)}>
       {next === 'dark' ? <IconMoon size={18} /> : <IconSun size={18} />}
     </ActionIcon>
   )

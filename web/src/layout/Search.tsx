@@ -24,11 +24,11 @@ export default function Search() {
       shortcut={['mod + K', '/']}
       scrollable
       maxHeight={420}
-      attributes={{ content: { 'aria-label': t('frame.search') } }}
+      attributes={{ content: { 'aria-label': t('layout.search') } }}
       onSpotlightOpen={() => setOpen(true)}
       onSpotlightClose={() => setOpen(false)}
     >
-      {open && <SearchResults label={t('frame.search')} />}
+      {open && <SearchResults label={t('layout.search')} />}
     </Spotlight.Root>
   )
 }
@@ -50,7 +50,7 @@ function SearchResults({ label }: { label: string }) {
       <Spotlight.Search
         value={query}
         onChange={(event) => setQuery(event.currentTarget.value)}
-        placeholder={t('frame.searchHint')}
+        placeholder={t('layout.searchHint')}
         aria-label={label}
         leftSection={<IconSearch size={18} />}
       />
@@ -65,7 +65,7 @@ function SearchResults({ label }: { label: string }) {
         ))}
         {terms.length > 0 && (
           <Spotlight.Action
-            label={t('past.searchFor', { words: query })}
+            label={t('history.searchFor', { words: query })}
             leftSection={<IconHistory size={18} />}
             onClick={() => navigate(`/events?find=${encodeURIComponent(query)}`)}
           />
@@ -91,7 +91,7 @@ function useSearchTargets(): (SpotlightActionData & { keywords?: string })[] {
       id: `group ${row.key}`,
       label: row.name,
       description: [
-        t('word.group'),
+        t('common.group'),
         row.cluster.name,
         row.businessGroup,
         row.view.active,
@@ -107,14 +107,14 @@ function useSearchTargets(): (SpotlightActionData & { keywords?: string })[] {
       {
         id: `cluster ${cluster.id}`,
         label: cluster.name,
-        description: t('word.cluster'),
+        description: t('common.cluster'),
         leftSection: <HealthDot condition={getClusterCondition(cluster)} />,
         onClick: () => navigate(clusterPath(cluster.id)),
       },
       ...[...cluster.nodes.values()].map((node) => ({
         id: `node ${cluster.id}/${node.name}`,
         label: node.name,
-        description: `${t('word.node')} · ${cluster.name}`,
+        description: `${t('common.node')} · ${cluster.name}`,
         keywords: cluster.name,
         leftSection: <HealthDot condition={isUnreachable(cluster) ? 'silent' : getNodeCondition(node)} />,
         onClick: () => navigate(nodePath(cluster.id, node.name)),

@@ -11,7 +11,7 @@ export function SearchButton() {
   return (
     <UnstyledButton className={classes.button} onClick={openSearch}>
       <IconSearch size={16} aria-hidden />
-      <span className={classes.word}>{t('frame.search')}</span>
+      <span className={classes.word}>{t('layout.search')}</span>
       <Kbd size="xs" className={classes.word} aria-hidden>
         Ctrl K
       </Kbd>

@@ -39,14 +39,14 @@ export function Sidebar() {
             ),
           )}
         </ul>
-        <h2 className={classes.heading}>{t('frame.clusters')}</h2>
+        <h2 className={classes.heading}>{t('layout.clusters')}</h2>
         {snapshot.clusters.size > FILTER_THRESHOLD && (
           <TextInput
             size="xs"
             mx={8}
             mb={6}
-            placeholder={t('frame.filter')}
-            aria-label={t('frame.filter')}
+            placeholder={t('layout.filter')}
+            aria-label={t('layout.filter')}
             value={filter}
             onChange={(event) => setFilter(event.currentTarget.value)}
           />

@@ -130,7 +130,9 @@ function SessionsPanel() {
             <span>
               <b>{describeSession(session)}</b>
               <span className="quiet small" title={fullTime(session.created)}>
-                {session.current ? t('account.this') : t('account.seen', { time: time(session.seen) })}
+                {session.current
+                  ? t('account.currentSession')
+                  : t('account.seen', { time: time(session.seen) })}
               </span>
             </span>
             {!session.current && (

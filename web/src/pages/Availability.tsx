@@ -51,7 +51,7 @@ export default function Availability() {
           <ActionIcon
             variant="default"
             size={36}
-            aria-label={t('availability.before')}
+            aria-label={t('availability.previousMonth')}
             onClick={() => shiftMonth(-1)}
           >
             <IconChevronLeft size={18} />
@@ -59,7 +59,7 @@ export default function Availability() {
           <ActionIcon
             variant="default"
             size={36}
-            aria-label={t('availability.after')}
+            aria-label={t('availability.nextMonth')}
             disabled={month >= currentMonth}
             onClick={() => shiftMonth(1)}
           >
@@ -81,7 +81,7 @@ export default function Availability() {
       )}
       {data?.from && (
         <p className="quiet small">
-          {t('availability.known', {
+          {t('availability.period', {
             from: fullTime(data.from),
             until: fullTime(data.until),
             zone: timeZone,
@@ -93,8 +93,8 @@ export default function Availability() {
           <table className={classes.table}>
             <thead>
               <tr>
-                <th scope="col">{t('word.group')}</th>
-                <th scope="col">{t('availability.share')}</th>
+                <th scope="col">{t('common.group')}</th>
+                <th scope="col">{t('availability.percentage')}</th>
                 <th scope="col">{t('availability.unplanned')}</th>
                 <th scope="col">{t('availability.planned')}</th>
                 <th scope="col">{t('availability.unknown')}</th>
@@ -116,10 +116,10 @@ export default function Availability() {
       {data && !groups.length && <Center className="quiet">{t('availability.none')}</Center>}
       {isPending && (
         <Center>
-          <Loader aria-label={t('frame.loading')} />
+          <Loader aria-label={t('layout.loading')} />
         </Center>
       )}
-      {groups.length > 0 && <p className="quiet small">{t('availability.how')}</p>}
+      {groups.length > 0 && <p className="quiet small">{t('availability.method')}</p>}
     </div>
   )
 }
@@ -201,8 +201,8 @@ function MonthTimeline({ availability, month, from, until }: Omit<GroupRowsProps
             href={getEventsHref(availability, interruption)}
             data-health={interruption.planned ? 'moving' : 'failed'}
             style={{ left: toOffset(at), width: toWidth(toMilliseconds(interruption.lasted)) }}
-            aria-label={t('availability.mark', { time: fullTime(at), for: durationText })}
-            title={t('availability.mark', { time: fullTime(at), for: durationText })}
+            aria-label={t('availability.marker', { time: fullTime(at), for: durationText })}
+            title={t('availability.marker', { time: fullTime(at), for: durationText })}
           />
         )
       })}
@@ -229,7 +229,7 @@ function InterruptionRow({ interruption, href, t }: InterruptionRowProps) {
       </td>
       <td>{!interruption.planned && durationText}</td>
       <td>{interruption.planned && durationText}</td>
-      <td>{interruption.planned && <span className="small">{t('availability.asked')}</span>}</td>
+      <td>{interruption.planned && <span className="small">{t('availability.requested')}</span>}</td>
     </tr>
   )
 }

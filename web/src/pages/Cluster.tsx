@@ -98,9 +98,9 @@ function RemoveClusterButton({ cluster }: { cluster: Cluster }) {
   if (!administrator) return null
   const removeCluster = () => rpc(Clusters.method.remove, { id: cluster.id })
   return (
-    <ConfirmButton title={t('clusters.leave')} confirmationText={cluster.name} onConfirm={removeCluster}>
+    <ConfirmButton title={t('clusters.remove')} confirmationText={cluster.name} onConfirm={removeCluster}>
       <div>
-        <p>{t('clusters.leaveWhy')}</p>
+        <p>{t('clusters.removeHint')}</p>
         <ShellCommand text="hasys manager list; hasys manager revoke NAME" />
       </div>
     </ConfirmButton>
@@ -130,7 +130,7 @@ function AccessDenied({ cluster }: { cluster: Cluster }) {
         state={<ClusterHealth cluster={cluster} condition="stopped" />}
         actions={<RemoveClusterButton cluster={cluster} />}
       />
-      <p>{t('cluster.noRights')}</p>
+      <p>{t('cluster.accessDenied')}</p>
       <ShellCommand
         text={buildGrantCommand(
           { person: name },
@@ -194,7 +194,7 @@ function ConsensusPanel({ cluster, unreachable }: { cluster: Cluster; unreachabl
     ...new Set([...cluster.nodes.values()].map((node) => node.version).filter(Boolean)),
   ].sort()
   return (
-    <Panel title={t('cluster.decisions')}>
+    <Panel title={t('cluster.consensus')}>
       <PropertyList
         items={[
           [t('cluster.leader'), view?.leader || t('cluster.nobody')],

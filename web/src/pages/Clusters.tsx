@@ -58,7 +58,7 @@ export default function Clusters() {
         getRowKey={(row) => row.cluster.id}
         getRowHref={(row) => clusterPath(row.cluster.id)}
         isRowStale={(row) => row.condition === 'silent'}
-        empty={snapshot.time ? t('clusters.none') : t('frame.loading')}
+        empty={snapshot.time ? t('clusters.none') : t('layout.loading')}
       />
     </div>
   )
@@ -70,7 +70,7 @@ function useColumns(): Column<Row>[] {
     () => [
       {
         id: 'cluster',
-        header: t('word.cluster'),
+        header: t('common.cluster'),
         sortValue: (row) => row.cluster.name,
         cell: (row) => (
           <Link href={clusterPath(row.cluster.id)} className="name">
@@ -80,7 +80,7 @@ function useColumns(): Column<Row>[] {
       },
       {
         id: 'state',
-        header: t('word.state'),
+        header: t('common.state'),
         width: 150,
         sortValue: (row) => CONDITIONS.indexOf(row.condition),
         cell: (row) => <ClusterHealth cluster={row.cluster} condition={row.condition} />,
@@ -124,7 +124,7 @@ function useColumns(): Column<Row>[] {
       },
       {
         id: 'heard',
-        header: t('clusters.heard'),
+        header: t('clusters.lastSeen'),
         width: '20%',
         minViewport: 1400,
         sortValue: (row) => row.cluster.lastSeen ?? row.time,
@@ -145,7 +145,7 @@ function useColumns(): Column<Row>[] {
 export function ClusterHealth({ cluster, condition }: { cluster: Cluster; condition: Condition }) {
   const { t } = useI18n()
   const text = isAccessDenied(cluster)
-    ? t('clusters.closed')
+    ? t('clusters.accessDenied')
     : condition === 'failed'
       ? t('cluster.noQuorum')
       : condition === 'alone'

@@ -94,14 +94,14 @@ export default function Events() {
       )}
       <div className="row wrap apart">
         <SegmentedControl
-          aria-label={t('past.range')}
+          aria-label={t('history.range')}
           size="xs"
           value={custom ? 'custom' : range || 'all'}
           onChange={(value) => value !== 'custom' && setRange(value === 'all' ? '' : value)}
           data={[
-            ...RANGE_PRESETS.map((preset) => ({ value: preset, label: t(`past.last_${preset}`) })),
-            { value: 'all', label: t('past.all') },
-            ...(custom ? [{ value: 'custom', label: t('past.custom') }] : []),
+            ...RANGE_PRESETS.map((preset) => ({ value: preset, label: t(`history.last_${preset}`) })),
+            { value: 'all', label: t('history.all') },
+            ...(custom ? [{ value: 'custom', label: t('history.custom') }] : []),
           ]}
         />
       </div>
@@ -111,7 +111,7 @@ export default function Events() {
       />
       {pendingCount > 0 && (
         <Button className={classes.waiting} radius="xl" onClick={showPending}>
-          {t('past.new', { count: pendingCount })}
+          {t('history.new', { count: pendingCount })}
         </Button>
       )}
       {threads.length > 0 && (
@@ -121,15 +121,17 @@ export default function Events() {
           onFilter={(field, value) => setSearchText(toggleSearchTerm(searchText, field, value))}
         />
       )}
-      {!threads.length && !pages.isPending && !error && <Center className="quiet">{t('past.none')}</Center>}
+      {!threads.length && !pages.isPending && !error && (
+        <Center className="quiet">{t('history.none')}</Center>
+      )}
       {pages.isPending && (
         <Center>
-          <Loader aria-label={t('frame.loading')} />
+          <Loader aria-label={t('layout.loading')} />
         </Center>
       )}
       {pages.hasNextPage && (
         <Button variant="default" loading={pages.isFetchingNextPage} onClick={() => pages.fetchNextPage()}>
-          {t('past.older')}
+          {t('history.older')}
         </Button>
       )}
     </div>

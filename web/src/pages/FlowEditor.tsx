@@ -156,7 +156,7 @@ export default function FlowEditor({ cluster: id, group: name }: { cluster: stri
         position="right"
         size="lg"
         title={edited && `${t(`kind.${edited.kind}`)}: ${edited.metadata.name}`}
-        closeButtonProps={{ 'aria-label': t('offer.close') }}
+        closeButtonProps={{ 'aria-label': t('action.close') }}
       >
         {edited && (
           <div className={`stack ${classes.body}`}>
@@ -256,7 +256,7 @@ function Canvas({ draft, faults, states, startDurations, criticalPath, onOpen }:
     if (step) draft.put(withAfter(step, update(step.spec.after ?? [])))
   }
   return (
-    <section className={classes.canvas} aria-label={t('flow.picture')}>
+    <section className={classes.canvas} aria-label={t('flow.diagram')}>
       <ReactFlow
         nodes={nodes}
         edges={edges}

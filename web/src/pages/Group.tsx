@@ -179,7 +179,7 @@ function StatusSummary({
       ? t('group.runs', { group: view.name, node: view.active, time: since })
       : since
         ? t('group.nowhere', { group: view.name, time: since })
-        : t('offer.runsNot', { group: view.name })
+        : t('action.notRunning', { group: view.name })
   const cause = view.active && !view.heldBy ? details.cause : view.reason
   const outlook = unreachable
     ? ''

@@ -21,15 +21,15 @@ export function Login() {
   const [password, setPassword] = useState('')
   return (
     <AuthForm
-      heading={t('door.login')}
+      heading={t('login.login')}
       onSubmit={async () => updateVisitor(await rpc(Door.method.login, { name, password }))}
       ready={name !== '' && password !== ''}
-      submitLabel={t('door.login')}
-      hint={hasNoAccounts ? t('door.unused') : t('door.forgotten')}
+      submitLabel={t('login.login')}
+      hint={hasNoAccounts ? t('login.noAccounts') : t('login.forgotten')}
       alternative={signOn && !hasNoAccounts && <SingleSignOnButton title={signOn} />}
     >
       <TextInput
-        label={t('door.name')}
+        label={t('login.name')}
         value={name}
         onChange={(event) => setName(event.currentTarget.value)}
         autoComplete="username"
@@ -37,7 +37,7 @@ export function Login() {
         autoFocus
       />
       <PasswordInput
-        label={t('door.password')}
+        label={t('login.password')}
         value={password}
         onChange={(event) => setPassword(event.currentTarget.value)}
         autoComplete="current-password"
@@ -68,7 +68,7 @@ export function SetPassword() {
   }, [token, redeemLink])
   return (
     <AuthForm
-      heading={t(hasNoAccounts ? 'door.welcome' : 'door.choose')}
+      heading={t(hasNoAccounts ? 'login.welcome' : 'login.choose')}
       onSubmit={() => redeemLink(hasNoAccounts ? name : '', password)}
       ready={
         token !== '' &&
@@ -76,12 +76,12 @@ export function SetPassword() {
         password === repeated &&
         (!hasNoAccounts || name !== '')
       }
-      submitLabel={t('door.enter')}
-      hint={token ? t(hasNoAccounts ? 'door.firstHint' : 'door.chooseHint') : t('door.noToken')}
+      submitLabel={t('login.enter')}
+      hint={token ? t(hasNoAccounts ? 'login.firstHint' : 'login.chooseHint') : t('login.noToken')}
     >
       {hasNoAccounts && (
         <TextInput
-          label={t('door.name')}
+          label={t('login.name')}
           value={name}
           onChange={(event) => setName(event.currentTarget.value)}
           autoComplete="username"
@@ -90,18 +90,20 @@ export function SetPassword() {
         />
       )}
       <PasswordInput
-        label={t('door.newPassword')}
-        description={t('door.rule', { count: MIN_PASSWORD_LENGTH })}
+        label={t('login.newPassword')}
+        description={t('login.rule', { count: MIN_PASSWORD_LENGTH })}
         value={password}
         onChange={(event) => setPassword(event.currentTarget.value)}
         autoComplete="new-password"
       />
       <PasswordInput
-        label={t('door.repeat')}
+        label={t('login.repeat')}
         value={repeated}
         onChange={(event) => setRepeated(event.currentTarget.value)}
         error={
-          repeated && repeated !== password && !password.startsWith(repeated) ? t('door.differs') : undefined
+          repeated && repeated !== password && !password.startsWith(repeated)
+            ? t('login.mismatch')
+            : undefined
         }
         autoComplete="new-password"
       />

@@ -55,12 +55,12 @@ export default function Moves() {
       {!moves.length && pages.isSuccess && <Center className="quiet">{t('moves.none')}</Center>}
       {pages.isPending && (
         <Center>
-          <Loader aria-label={t('frame.loading')} />
+          <Loader aria-label={t('layout.loading')} />
         </Center>
       )}
       {pages.hasNextPage && (
         <Button variant="default" loading={pages.isFetchingNextPage} onClick={() => pages.fetchNextPage()}>
-          {t('past.older')}
+          {t('history.older')}
         </Button>
       )}
     </div>
@@ -97,7 +97,7 @@ function MoveRow({ move, onSelect }: { move: Move; onSelect: () => void }) {
           type="button"
           className={classes.picture}
           aria-expanded={open}
-          aria-label={t('moves.course', { group: move.group, time: fullTime(move.begin) })}
+          aria-label={t('moves.timeline', { group: move.group, time: fullTime(move.begin) })}
           onClick={() => setOpen(!open)}
         >
           <MoveTimelineBar marks={move.marks} />
@@ -132,7 +132,7 @@ function OutageCell({ move }: { move: Move }) {
   return (
     <div className={classes.outage}>
       <b>{duration(outageMs)}</b>
-      {exceeded && <div className="warn small">{t('moves.late', { time: duration(boundMs) })}</div>}
+      {exceeded && <div className="warn small">{t('moves.bound', { time: duration(boundMs) })}</div>}
     </div>
   )
 }

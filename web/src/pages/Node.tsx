@@ -126,7 +126,7 @@ function ProtectionPanel({ node }: { node: NodeView }) {
           ],
           [t('node.watchdog'), watchdog && watchdog !== 'none' ? watchdog : t('node.noWatchdog')],
           [t('node.networks'), <InterfaceList key="networks" node={node} />],
-          [t('node.says'), localize(node.guard?.message ?? '')],
+          [t('node.message'), localize(node.guard?.message ?? '')],
         ]}
       />
     </Panel>
@@ -144,7 +144,7 @@ function MachinePanel({ node }: { node: NodeView }) {
           [t('node.model'), host?.model],
           [t('node.system'), [host?.os, host?.kernel].filter(Boolean).join(', ')],
           [t('node.processor'), host?.processor && `${host.processors} × ${host.processor}`],
-          [t('word.memory'), host?.memory ? bytes(Number(host.memory)) : ''],
+          [t('common.memory'), host?.memory ? bytes(Number(host.memory)) : ''],
           [t('node.processes'), node.figures && number(node.figures.processes)],
           [t('node.up'), host?.uptime && duration(host.uptime)],
           [t('node.addresses'), Object.keys(node.figures?.addresses ?? {}).join(', ')],
@@ -160,7 +160,7 @@ function ProcessesPanel({ node }: { node: NodeView }) {
   const processes = node.figures?.own ?? []
   if (!processes.length) return null
   return (
-    <Panel title={t('node.own')}>
+    <Panel title={t('node.hasysProcesses')}>
       <PropertyList
         items={processes.map((process) => [
           process.role,

@@ -73,7 +73,7 @@ export default function Nodes() {
         getRowKey={(row) => `${row.cluster.id}/${row.node.name}`}
         getRowHref={(row) => nodePath(row.cluster.id, row.node.name)}
         isRowStale={(row) => row.condition === 'silent'}
-        empty={snapshot.time ? t('nodes.none') : t('frame.loading')}
+        empty={snapshot.time ? t('nodes.none') : t('layout.loading')}
       />
     </div>
   )
@@ -85,7 +85,7 @@ function useColumns(): Column<Row>[] {
     () => [
       {
         id: 'node',
-        header: t('word.node'),
+        header: t('common.node'),
         sortValue: (row) => row.node.name,
         cell: (row) => (
           <Link href={nodePath(row.cluster.id, row.node.name)} className="name">
@@ -95,13 +95,13 @@ function useColumns(): Column<Row>[] {
       },
       {
         id: 'cluster',
-        header: t('word.cluster'),
+        header: t('common.cluster'),
         sortValue: (row) => row.cluster.name,
         cell: (row) => <span className="quiet">{row.cluster.name}</span>,
       },
       {
         id: 'state',
-        header: t('word.state'),
+        header: t('common.state'),
         width: 150,
         sortValue: (row) => CONDITIONS.indexOf(row.condition),
         cell: (row) => <NodeHealth node={row.node} unreachable={row.condition === 'silent'} />,
@@ -132,7 +132,7 @@ function useColumns(): Column<Row>[] {
       },
       {
         id: 'cpu',
-        header: t('word.cpu'),
+        header: t('common.cpu'),
         width: 112,
         minViewport: 1200,
         sortValue: (row) => row.node.figures?.cpu ?? -1,
@@ -140,7 +140,7 @@ function useColumns(): Column<Row>[] {
       },
       {
         id: 'memory',
-        header: t('word.memory'),
+        header: t('common.memory'),
         width: 112,
         minViewport: 1200,
         sortValue: (row) => row.node.figures?.memory ?? -1,

@@ -34,7 +34,7 @@ function NotificationSettings() {
   if (!data) return error ? <Alert color="red">{localize(error.message)}</Alert> : <Loader m="auto" />
   return (
     <>
-      {data.contacts.length === 0 && <Alert color="yellow">{t('notifications.nobody')}</Alert>}
+      {data.contacts.length === 0 && <Alert color="yellow">{t('notifications.noContacts')}</Alert>}
       <Contacts contacts={data.contacts} />
       <Rules rules={data.rules} contacts={data.contacts} />
       <Silences />

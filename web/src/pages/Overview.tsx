@@ -58,7 +58,7 @@ export default function Overview() {
               key: 'cared',
               count: counts.cared,
               condition: 'stopped' as const,
-              text: t('acknowledge.cared'),
+              text: t('acknowledge.acknowledged'),
             },
             { key: 'paused', count: counts.paused, condition: 'alone' as const, text: t('overview.paused') },
           ]}
@@ -89,8 +89,8 @@ function EmptyState({ totalRows }: { totalRows: number }) {
   const { t } = useI18n()
   const { administrator } = useVisitor()
   const snapshot = useSnapshot()
-  if (totalRows) return t('overview.nothing')
-  if (!snapshot.time) return t('frame.loading')
+  if (totalRows) return t('overview.noMatch')
+  if (!snapshot.time) return t('layout.loading')
   if (snapshot.clusters.size) return t('overview.none')
   return (
     <div className="stack" style={{ alignItems: 'center' }}>
@@ -150,7 +150,7 @@ function Headline({ counts, loaded }: { counts: Counts; loaded: boolean }) {
             .map((condition) => t(`overview.${condition}`, { count: counts[condition] }))
             .join(' ')
         : counts.cared
-          ? t('overview.cared', { count: counts.cared })
+          ? t('overview.acknowledged', { count: counts.cared })
           : t('overview.well', { count: counts.well })
   return (
     <Title order={1} size="h3" aria-live="polite">
@@ -192,7 +192,7 @@ function useColumns(
     const columns: (Column<GroupRow> | false)[] = [
       {
         id: 'group',
-        header: t('word.group'),
+        header: t('common.group'),
         width: narrow ? '28%' : '15%',
         sortValue: (row) => row.name,
         cell: (row) => (
@@ -206,7 +206,7 @@ function useColumns(
       },
       (hasManyClusters || hasBusinessGroups) && {
         id: 'place',
-        header: t(hasBusinessGroups ? 'overview.businessCluster' : 'word.cluster'),
+        header: t(hasBusinessGroups ? 'overview.businessCluster' : 'common.cluster'),
         width: 150,
         minViewport: 1200,
         sortValue: getLocation,
@@ -214,7 +214,7 @@ function useColumns(
       },
       {
         id: 'state',
-        header: t('word.state'),
+        header: t('common.state'),
         width: 150,
         sortValue: (row) => CONDITIONS.indexOf(row.condition),
         cell: (row) => (
@@ -238,7 +238,7 @@ function useColumns(
               </span>
             </>
           ) : (
-            <span className="quiet">{t('overview.nobody')}</span>
+            <span className="quiet">{t('overview.nowhere')}</span>
           ),
       },
       {
@@ -259,7 +259,7 @@ function useColumns(
       },
       {
         id: 'address',
-        header: t('word.address'),
+        header: t('common.address'),
         width: 110,
         minViewport: 1200,
         sortValue: (row) => row.details.addresses.join(' '),
@@ -267,7 +267,7 @@ function useColumns(
       },
       {
         id: 'cpu',
-        header: t('word.cpu'),
+        header: t('common.cpu'),
         width: 112,
         minViewport: 1400,
         cell: (row) =>

@@ -28,7 +28,7 @@ export function SingleSignOnButton({ title }: { title: string }) {
         </Alert>
       )}
       <Button variant="default" size="md" loading={redirect.isPending} onClick={() => redirect.mutate()}>
-        {t('door.signOn', { title })}
+        {t('login.signOn', { title })}
       </Button>
     </>
   )
@@ -72,11 +72,11 @@ export function SingleSignOnCallback() {
             {localize(error.message)}
           </Alert>
           <Button component="a" href={`${BASE_PATH}/`}>
-            {t('door.login')}
+            {t('login.login')}
           </Button>
         </div>
       ) : (
-        <Loader role="img" aria-label={t('frame.loading')} />
+        <Loader role="img" aria-label={t('layout.loading')} />
       )}
     </Center>
   )

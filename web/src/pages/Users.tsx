@@ -34,12 +34,12 @@ export default function Users() {
           {t('menu.people')}
         </Title>
         <Button leftSection={<IconPlus size={18} />} onClick={() => setAdding(true)}>
-          {t('people.add')}
+          {t('users.add')}
         </Button>
       </div>
       {users.error && <Alert color="red">{localize(users.error.message)}</Alert>}
       {users.data?.trouble && <Alert color="red">{localize(users.data.trouble)}</Alert>}
-      <Panel title={t('people.accounts')}>
+      <Panel title={t('users.accounts')}>
         <ul>
           {users.data?.people.map((user) => (
             <UserRow key={user.name} user={user} onInvite={() => invite(user.name)} />
@@ -50,8 +50,8 @@ export default function Users() {
       <Modal
         opened={adding}
         onClose={() => setAdding(false)}
-        title={t('people.add')}
-        closeButtonProps={{ 'aria-label': t('offer.close') }}
+        title={t('users.add')}
+        closeButtonProps={{ 'aria-label': t('action.close') }}
       >
         <AddUserForm
           existingUsers={users.data?.people ?? []}
@@ -64,8 +64,8 @@ export default function Users() {
       <Modal
         opened={invitation !== undefined}
         onClose={() => setInvitation(undefined)}
-        title={t('people.linkFor', { name: invitation?.name })}
-        closeButtonProps={{ 'aria-label': t('offer.close') }}
+        title={t('users.linkFor', { name: invitation?.name })}
+        closeButtonProps={{ 'aria-label': t('action.close') }}
         size="lg"
       >
         {invitation && <InvitationLink invitation={invitation} />}
@@ -84,7 +84,7 @@ function InvitationLink({ invitation }: { invitation: Invitation }) {
   const { t, fullTime } = useI18n()
   return (
     <CodeBlock
-      description={t('people.linkHint', { name: invitation.name, time: fullTime(invitation.ends) })}
+      description={t('users.linkHint', { name: invitation.name, time: fullTime(invitation.ends) })}
       text={invitation.link}
     />
   )
@@ -113,18 +113,18 @@ function AddUserForm({
       }}
     >
       <TextInput
-        label={t('door.name')}
-        description={t('people.nameHint')}
+        label={t('login.name')}
+        description={t('users.nameHint')}
         value={input}
         onChange={(event) => setInput(event.currentTarget.value)}
-        error={exists && t('people.there', { name })}
+        error={exists && t('users.exists', { name })}
         autoComplete="off"
         autoCapitalize="none"
         data-autofocus
       />
       <Checkbox
-        label={t('people.administrator')}
-        description={t('people.administratorHint')}
+        label={t('users.administrator')}
+        description={t('users.administratorHint')}
         checked={administrator}
         onChange={(event) => setAdministrator(event.currentTarget.checked)}
       />
@@ -134,7 +134,7 @@ function AddUserForm({
         </Alert>
       )}
       <Button type="submit" loading={busy} disabled={!name || exists} style={{ alignSelf: 'flex-end' }}>
-        {t('people.add')}
+        {t('users.add')}
       </Button>
     </form>
   )

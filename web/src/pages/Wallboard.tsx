@@ -39,19 +39,19 @@ export default function Wallboard() {
           {t('menu.side')}
         </Title>
         <Button variant="default" leftSection={<IconMaximize size={18} />} onClick={() => setWall('1')}>
-          {t('side.wall')}
+          {t('wallboard.wall')}
         </Button>
       </div>
       <MultiSelect
-        aria-label={t('side.choose')}
-        placeholder={keys.length ? undefined : t('side.choose')}
+        aria-label={t('wallboard.choose')}
+        placeholder={keys.length ? undefined : t('wallboard.choose')}
         data={[...allRows].sort((a, b) => (a.key < b.key ? -1 : 1)).map((row) => row.key)}
         value={keys}
         onChange={(values) => setSelected(values.join(','))}
         searchable
         clearable
         limit={50}
-        nothingFoundMessage={t('frame.nothing')}
+        nothingFoundMessage={t('layout.noResults')}
       />
       <Tiles rows={rows} />
     </div>
@@ -71,7 +71,7 @@ function Wall({ rows, onExit }: { rows: GroupRow[]; onExit: () => void }) {
       <Tiles rows={rows.slice(page * tilesPerPage, (page + 1) * tilesPerPage)} />
       <button type="button" className={classes.leave} onClick={onExit}>
         {pages > 1 && `${page + 1} / ${pages} · `}
-        {t('side.leave')}
+        {t('wallboard.leave')}
       </button>
     </div>
   )
@@ -111,7 +111,7 @@ function Tile({ row }: { row: GroupRow }) {
         {[row.businessGroup, cluster.name, ...row.details.addresses].filter(Boolean).join(' · ')}
       </p>
       <div className="row apart">
-        <b className={classes.node}>{view.active || t('overview.nobody')}</b>
+        <b className={classes.node}>{view.active || t('overview.nowhere')}</b>
         {view.active && <NodeLoad cluster={cluster.id} node={view.active} metric="cpu" width={90} />}
       </div>
       <p className={`small ${classes.two}`}>{condition === 'silent' ? t('overview.unknown') : outlook}</p>

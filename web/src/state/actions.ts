@@ -6,7 +6,7 @@ import { type OperationSpecSchema, OperationSpec_Type as Type } from '../generat
 export type OperationInit = MessageInitShape<typeof OperationSpecSchema>
 
 export interface Action {
-  /** Its texts are `offer.NAME`, `offer.NAMEAsk` and, where there is a danger, `offer.NAMEDanger`. */
+  /** Its texts are `action.NAME`, `action.NAMEAsk` and, where there is a danger, `action.NAMEDanger`. */
   readonly name: string
   readonly spec: OperationInit
   /** The group that it is about, where the operation names none. */

@@ -27,7 +27,7 @@ export function AnnotationTrack({ span, markers, outages, placements }: Annotati
     <section
       className={classes.happened}
       style={{ marginLeft: LEFT_MARGIN_PX, marginRight: RIGHT_MARGIN_PX }}
-      aria-label={t('charts.happened')}
+      aria-label={t('charts.annotations')}
     >
       {placements.map((placement) => (
         <span key={placement.from} className={classes.stay} style={getPosition(placement)}>
@@ -44,7 +44,7 @@ export function AnnotationTrack({ span, markers, outages, placements }: Annotati
       ))}
       {markers.map((marker) => {
         const kindLabel = t(marker.kind === 'outage' ? 'charts.outage' : `moves.${marker.kind}`)
-        const text = t('charts.mark', {
+        const text = t('charts.marker', {
           time: fullTime(marker.at),
           of: marker.subject,
           what: kindLabel,

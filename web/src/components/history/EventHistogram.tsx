@@ -42,7 +42,7 @@ export function EventHistogram({
         viewBox={`0 0 ${Math.max(1, bars.length)} 100`}
         preserveAspectRatio="none"
         role="img"
-        aria-label={t('past.bars', { count: total, ...span })}
+        aria-label={t('history.histogram', { count: total, ...span })}
         onPointerDown={(event) => {
           event.currentTarget.setPointerCapture(event.pointerId)
           setDrag([getBarIndex(event), getBarIndex(event)])
@@ -82,7 +82,7 @@ export function EventHistogram({
       </svg>
       <figcaption className="row apart quiet small">
         <span>{time(bars[0]?.begin)}</span>
-        <span>{t('past.drag')}</span>
+        <span>{t('history.drag')}</span>
         <span>{time(bars.at(-1)?.end)}</span>
       </figcaption>
     </figure>

@@ -46,11 +46,11 @@ export function EventSearch({ query, onSearch }: { query: string; onSearch: (que
           </span>
         )
       }}
-      placeholder={t('past.searchHint')}
-      aria-label={t('past.search')}
+      placeholder={t('history.searchHint')}
+      aria-label={t('history.search')}
       leftSection={<IconSearch size={18} aria-hidden />}
       rightSection={
-        draft && <CloseButton size="sm" aria-label={t('past.clear')} onClick={() => handleChange('')} />
+        draft && <CloseButton size="sm" aria-label={t('history.clear')} onClick={() => handleChange('')} />
       }
       maxDropdownHeight={360}
       size="md"
@@ -69,17 +69,17 @@ function useSearchSuggestions(term: string): Suggestion[] {
       ...toSuggestions(
         'group',
         clusters.flatMap((cluster) => [...cluster.groups.keys()]),
-        t('word.group'),
+        t('common.group'),
       ),
       ...toSuggestions(
         'node',
         clusters.flatMap((cluster) => [...cluster.nodes.keys()]),
-        t('word.node'),
+        t('common.node'),
       ),
       ...toSuggestions(
         'cluster',
         clusters.map((cluster) => cluster.id),
-        t('word.cluster'),
+        t('common.cluster'),
       ),
       ...SEVERITIES.map((severity) => ({ term: `grade:${severity}`, hint: t(`event.${severity}`) })),
       ...failoverText.map(([reason, text]) => ({
@@ -90,7 +90,7 @@ function useSearchSuggestions(term: string): Suggestion[] {
   }, [snapshot, t, localize])
   return useMemo(() => {
     const needle = term.replace(/^-/, '').toLowerCase()
-    if (!needle) return FIELDS.map((field) => ({ term: `${field}:`, hint: t(`past.by_${field}`) }))
+    if (!needle) return FIELDS.map((field) => ({ term: `${field}:`, hint: t(`history.by_${field}`) }))
     return candidates
       .filter(
         (suggestion) =>

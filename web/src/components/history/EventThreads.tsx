@@ -56,7 +56,7 @@ function Thread({
       <EventRow entry={head} onFilter={onFilter}>
         {events.length > 1 && (
           <button type="button" className={classes.more} aria-expanded={open} onClick={() => setOpen(!open)}>
-            {t('past.parts', { count: events.length })}
+            {t('history.eventCount', { count: events.length })}
             {open ? <IconChevronUp size={14} aria-hidden /> : <IconChevronDown size={14} aria-hidden />}
           </button>
         )}
@@ -70,7 +70,7 @@ function Thread({
           ))}
         </ol>
       )}
-      {[head, ...events].some((entry) => entry.gap) && <p className={classes.gap}>{t('past.gap')}</p>}
+      {[head, ...events].some((entry) => entry.gap) && <p className={classes.gap}>{t('history.gap')}</p>}
     </>
   )
 }
@@ -102,7 +102,7 @@ function EventRow({
       <button
         type="button"
         className={classes.grade}
-        aria-label={t('past.only', { value: t(`event.${event.type || 'Normal'}`) })}
+        aria-label={t('history.only', { value: t(`event.${event.type || 'Normal'}`) })}
         onClick={() => onFilter('grade', event.type)}
       >
         <Icon size={16} color="var(--health)" aria-hidden />
@@ -118,7 +118,7 @@ function EventRow({
                 <button
                   key={field}
                   type="button"
-                  title={t('past.only', { value: name ?? value })}
+                  title={t('history.only', { value: name ?? value })}
                   onClick={() => onFilter(field, value)}
                 >
                   {name ?? value}

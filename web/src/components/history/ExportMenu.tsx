@@ -42,7 +42,7 @@ export function ExportMenu({ getRequest, onError }: ExportMenuProps) {
     <Menu position="bottom-end">
       <Menu.Target>
         <Button variant="default" leftSection={<IconDownload size={16} aria-hidden />} loading={busy}>
-          {t('past.export')}
+          {t('history.export')}
         </Button>
       </Menu.Target>
       <Menu.Dropdown>

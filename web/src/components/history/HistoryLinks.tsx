@@ -5,9 +5,9 @@ import { useI18n } from '../../i18n/format'
 export function HistoryLinks({ groupKey }: { groupKey: string }) {
   const { t } = useI18n()
   return (
-    <nav className="row small" aria-label={t('past.before')}>
+    <nav className="row small" aria-label={t('history.before')}>
       <Link className="link" href={`/events?find=${encodeURIComponent(`group:${groupKey}`)}`}>
-        {t('past.allEvents')}
+        {t('history.allEvents')}
       </Link>
       <Link className="link" href={`/moves?group=${encodeURIComponent(groupKey)}`}>
         {t('menu.moves')}

@@ -87,7 +87,7 @@ function ChartGrid({
     }
   }, [history, cluster, group, node, active])
   if (!history.nodes.some((series) => series.cpu.some((value) => !Number.isNaN(value))))
-    return <p className="quiet small">{t('charts.nothing')}</p>
+    return <p className="quiet small">{t('charts.noData')}</p>
   return (
     <>
       <AnnotationTrack span={span} markers={markers} outages={outages} placements={placements} />

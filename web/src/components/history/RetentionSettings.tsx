@@ -25,7 +25,7 @@ export function RetentionSettings() {
     <Popover position="bottom-end" width={300} withArrow>
       <Popover.Target>
         <Button variant="subtle" color="gray">
-          {t('past.kept', { count: data.days })}
+          {t('history.retention', { count: data.days })}
         </Button>
       </Popover.Target>
       <Popover.Dropdown>
@@ -37,7 +37,7 @@ export function RetentionSettings() {
           }}
         >
           <p className="small">
-            {t('past.has', {
+            {t('history.usage', {
               number: number(Number(data.events)),
               size: bytes(Number(data.bytes)),
               since: fullTime(data.since),
@@ -46,7 +46,7 @@ export function RetentionSettings() {
           {administrator && (
             <>
               <NumberInput
-                label={t('past.days')}
+                label={t('history.days')}
                 min={1}
                 max={3650}
                 value={days || data.days}
@@ -54,10 +54,10 @@ export function RetentionSettings() {
                 error={mutation.error && localize(mutation.error.message)}
               />
               <p className="quiet small">
-                {t('past.cost', { count: desiredDays, size: bytes(estimatedBytes) })}
+                {t('history.cost', { count: desiredDays, size: bytes(estimatedBytes) })}
               </p>
               <Button type="submit" loading={mutation.isPending} disabled={desiredDays === data.days}>
-                {t('past.keep')}
+                {t('history.changeRetention')}
               </Button>
             </>
           )}

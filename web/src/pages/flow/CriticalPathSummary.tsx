@@ -35,9 +35,9 @@ export function CriticalPathSummary({ steps }: { steps: readonly TimedStep[] }) 
   if (!criticalPath.total) return null
   const durations = new Map(steps.map((step) => [step.name, step.duration]))
   return (
-    <section className={classes.longest} aria-label={t('longest.title')}>
+    <section className={classes.longest} aria-label={t('criticalPath.title')}>
       <p>
-        {t('longest.title')} <b>{duration(criticalPath.total)}</b>
+        {t('criticalPath.title')} <b>{duration(criticalPath.total)}</b>
         {': '}
         {criticalPath.path.map((name, index) => (
           <Fragment key={name}>
@@ -50,7 +50,7 @@ export function CriticalPathSummary({ steps }: { steps: readonly TimedStep[] }) 
       </p>
       <ul>
         {findSavings(steps).map(({ kind, name, from, saved }) => (
-          <li key={`${kind} ${name}`}>{t(`longest.${kind}`, { name, from, time: duration(saved) })}</li>
+          <li key={`${kind} ${name}`}>{t(`criticalPath.${kind}`, { name, from, time: duration(saved) })}</li>
         ))}
       </ul>
     </section>

@@ -39,7 +39,7 @@ function CreatedGroup({ cluster, name }: { cluster: Cluster; name: string }) {
             <ActionMenu cluster={cluster} actions={switchoverActions} permissions={permissions} />
           )}
           <Button component={Link} href={groupPath(cluster.id, name)} variant="default">
-            {t('new.look')}
+            {t('new.viewGroup')}
           </Button>
         </div>
       </div>

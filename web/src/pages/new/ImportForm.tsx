@@ -92,12 +92,12 @@ export function ImportForm({ cluster }: { cluster: Cluster }) {
       </Panel>
       {translation.data && (
         <>
-          <MessageList title={t('new.left')} lines={translation.data.left} />
+          <MessageList title={t('new.notImported')} lines={translation.data.left} />
           <MessageList title={t('new.notes')} lines={translation.data.notes} />
-          <Panel title={t('new.becomes')}>
+          <Panel title={t('new.result')}>
             <Textarea
-              aria-label={t('new.becomes')}
-              description={t('new.becomesHint')}
+              aria-label={t('new.result')}
+              description={t('new.resultHint')}
               value={yaml}
               onChange={(event) => setYaml(event.currentTarget.value)}
               autosize

@@ -123,7 +123,7 @@ export function ModuleForm({ cluster }: { cluster: Cluster }) {
               />
               {generation.error && <Alert color="red">{localize(generation.error.message)}</Alert>}
               <Button onClick={() => generation.mutate()} loading={generation.isPending} disabled={taken}>
-                {t('new.make')}
+                {t('new.generate')}
               </Button>
             </>
           )}
@@ -142,7 +142,7 @@ export function ModuleForm({ cluster }: { cluster: Cluster }) {
       )}
       {generated?.text && permissions.edit && (
         <>
-          <Panel title={t('new.here')}>
+          <Panel title={t('new.saveHere')}>
             {generated.before.length > 0 ? (
               <CodeBlock description={t('new.before')} text={generated.before.join('\n')} />
             ) : (
@@ -212,7 +212,7 @@ function ModuleQuestions({
           value={value}
           onChange={(event) => onAnswer(question.name, event.currentTarget.value)}
           error={error}
-          placeholder={question.found ? t('new.found') : undefined}
+          placeholder={question.found ? t('new.autoDetected') : undefined}
           autoComplete="off"
           spellCheck={false}
         />

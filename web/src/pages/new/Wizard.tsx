@@ -185,7 +185,7 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
             </div>
           </Panel>
           {items.length > 0 && (
-            <Panel title={t('settings.means')}>
+            <Panel title={t('settings.summary')}>
               <ul>
                 {items.flatMap((item) =>
                   summarizeManifest(item, t).map((text) => <li key={item.metadata.name + text}>{text}</li>),

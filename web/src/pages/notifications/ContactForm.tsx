@@ -86,10 +86,10 @@ export function ContactForm({ initial, onClose }: { initial: Contact; onClose: (
       )}
       {channel !== 'trap' && channel !== 'service' && (
         <details>
-          <summary>{t('notifications.authority')}</summary>
+          <summary>{t('notifications.ca')}</summary>
           <Textarea
-            aria-label={t('notifications.authority')}
-            description={t('notifications.authorityHint')}
+            aria-label={t('notifications.ca')}
+            description={t('notifications.caHint')}
             placeholder="-----BEGIN CERTIFICATE-----"
             value={contact.authority}
             onChange={(event) => update({ authority: event.currentTarget.value })}

@@ -71,7 +71,7 @@ export function Contacts({ contacts }: { contacts: Contact[] }) {
             disabled={contact.off}
             onEdit={() => setEdited(contact)}
             onRemove={() => {
-              if (window.confirm(t('notifications.sure', { name: contact.name })))
+              if (window.confirm(t('notifications.confirmDelete', { name: contact.name })))
                 run(() => rpc(Notifications.method.deleteContact, { id: contact.id }))
             }}
             extraActions={
@@ -101,7 +101,7 @@ export function Contacts({ contacts }: { contacts: Contact[] }) {
       <Modal
         opened={edited !== undefined}
         onClose={() => setEdited(undefined)}
-        closeButtonProps={{ 'aria-label': t('offer.close') }}
+        closeButtonProps={{ 'aria-label': t('action.close') }}
         styles={{ title: { fontWeight: 650 } }}
         title={edited && t(`notifications.${edited.way.case}`)}
         size="lg"

@@ -86,7 +86,7 @@ function useColumns(): Column<Delivery>[] {
       },
       {
         id: 'state',
-        header: t('word.state'),
+        header: t('common.state'),
         width: 150,
         sortValue: (delivery) => Object.keys(STATES).indexOf(delivery.state),
         cell: (delivery) => (
@@ -110,7 +110,7 @@ function useColumns(): Column<Delivery>[] {
       },
       {
         id: 'answer',
-        header: t('notifications.answer'),
+        header: t('notifications.response'),
         width: '28%',
         minViewport: 900,
         cell: (delivery) => {

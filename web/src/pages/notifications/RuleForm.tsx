@@ -77,7 +77,7 @@ export function RuleForm({ initial, contacts, onClose }: RuleFormProps) {
       {clusters.size > 1 && (
         <MultiSelect
           label={t('notifications.inClusters')}
-          placeholder={rule.clusters.length ? '' : t('word.all')}
+          placeholder={rule.clusters.length ? '' : t('common.all')}
           data={[...clusters.values()].map((cluster) => ({ value: cluster.id, label: cluster.name }))}
           value={rule.clusters}
           onChange={(value) => update({ clusters: value })}
@@ -85,7 +85,7 @@ export function RuleForm({ initial, contacts, onClose }: RuleFormProps) {
       )}
       <MultiSelect
         label={t('notifications.inGroups')}
-        placeholder={rule.groups.length ? '' : t('word.all')}
+        placeholder={rule.groups.length ? '' : t('common.all')}
         data={groups.filter(Boolean)}
         value={rule.groups}
         onChange={(value) => update({ groups: value })}

@@ -43,7 +43,9 @@ export function Rules({ rules, contacts }: { rules: Rule[]; contacts: Contact[] 
       {errorMessage && <Alert color="red">{localize(errorMessage)}</Alert>}
       {unusedContacts.length > 0 && (
         <Alert color="yellow" p="xs">
-          {t('notifications.untold', { names: unusedContacts.map((contact) => contact.name).join(', ') })}
+          {t('notifications.unusedContacts', {
+            names: unusedContacts.map((contact) => contact.name).join(', '),
+          })}
         </Alert>
       )}
       <ul>
@@ -65,7 +67,7 @@ export function Rules({ rules, contacts }: { rules: Rule[]; contacts: Contact[] 
       <Modal
         opened={edited !== undefined}
         onClose={() => setEdited(undefined)}
-        closeButtonProps={{ 'aria-label': t('offer.close') }}
+        closeButtonProps={{ 'aria-label': t('action.close') }}
         styles={{ title: { fontWeight: 650 } }}
         title={t('notifications.rule')}
       >

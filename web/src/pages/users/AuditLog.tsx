@@ -18,7 +18,7 @@ export function AuditLog() {
   })
   const entries = log.data?.pages.flatMap((page) => page.deeds) ?? []
   return (
-    <Panel title={t('people.log')}>
+    <Panel title={t('users.log')}>
       {log.error && <Alert color="red">{localize(log.error.message)}</Alert>}
       <ol>
         {entries.map((entry) => (
@@ -40,7 +40,7 @@ export function AuditLog() {
           loading={log.isFetching}
           onClick={() => log.fetchNextPage()}
         >
-          {t('people.older')}
+          {t('users.older')}
         </Button>
       )}
     </Panel>

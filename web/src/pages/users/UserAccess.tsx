@@ -13,8 +13,8 @@ export function UserAccess({ user }: { user: Person }) {
   const [grantTargets, setGrantTargets] = useState<Standing[]>()
   const describeRoles = (summary: AccessSummary) =>
     [
-      summary.role && t(`people.role${summary.role}`),
-      ...summary.groups.map(([group, role]) => t('people.inGroup', { group, role: t(`people.role${role}`) })),
+      summary.role && t(`users.role${summary.role}`),
+      ...summary.groups.map(([group, role]) => t('users.inGroup', { group, role: t(`users.role${role}`) })),
     ]
       .filter(Boolean)
       .join(', ')
@@ -28,11 +28,11 @@ export function UserAccess({ user }: { user: Person }) {
               {summary.clusters.map((cluster) => getClusterName(cluster.cluster)).join(', ')}
             </span>
             <span className={withoutAccess.length ? 'warn' : undefined}>
-              {describeRoles(summary) || t('people.none')}
+              {describeRoles(summary) || t('users.none')}
             </span>
             {withoutAccess.length > 0 && (
               <Button size="compact-xs" variant="default" onClick={() => setGrantTargets(withoutAccess)}>
-                {t('people.give')}
+                {t('users.grant')}
               </Button>
             )}
           </li>
@@ -41,8 +41,8 @@ export function UserAccess({ user }: { user: Person }) {
       <Modal
         opened={grantTargets !== undefined}
         onClose={() => setGrantTargets(undefined)}
-        title={t('people.giveTo', { name: user.name })}
-        closeButtonProps={{ 'aria-label': t('offer.close') }}
+        title={t('users.grantTo', { name: user.name })}
+        closeButtonProps={{ 'aria-label': t('action.close') }}
         size="lg"
       >
         {grantTargets && <GrantForm user={user} entries={grantTargets} />}
@@ -66,7 +66,7 @@ function GrantForm({ user, entries }: { user: Person; entries: Standing[] }) {
     <div className="stack">
       {entries.length > 1 && (
         <Select
-          label={t('word.cluster')}
+          label={t('common.cluster')}
           data={entries.map((entry) => ({ value: entry.cluster, label: getClusterName(entry.cluster) }))}
           value={cluster}
           onChange={(value) => value && setCluster(value)}
@@ -76,10 +76,10 @@ function GrantForm({ user, entries }: { user: Person; entries: Standing[] }) {
       )}
       {groups.length > 0 && (
         <Select
-          label={t('people.forWhom')}
+          label={t('users.forWhom')}
           data={[
             { value: '', label: user.name },
-            ...groups.map((option) => ({ value: option, label: t('people.everybody', { group: option }) })),
+            ...groups.map((option) => ({ value: option, label: t('users.everybody', { group: option }) })),
           ]}
           value={group}
           onChange={(value) => setGroup(value ?? '')}
@@ -87,15 +87,15 @@ function GrantForm({ user, entries }: { user: Person; entries: Standing[] }) {
         />
       )}
       <Select
-        label={t('people.role')}
-        description={t(`people.may${role}`)}
-        data={ROLES.map((option) => ({ value: option, label: t(`people.role${option}`) }))}
+        label={t('users.role')}
+        description={t(`users.may${role}`)}
+        data={ROLES.map((option) => ({ value: option, label: t(`users.role${option}`) }))}
         value={role}
         onChange={(value) => value && setRole(value as Role)}
         allowDeselect={false}
       />
       <CodeBlock
-        description={t('people.type', { cluster: getClusterName(cluster) })}
+        description={t('users.runCommand', { cluster: getClusterName(cluster) })}
         text={buildGrantCommand(subject, access, role)}
       />
     </div>

@@ -23,13 +23,13 @@ export function UserRow({ user, onInvite }: { user: Person; onInvite: () => Prom
       <div className={classes.text}>
         <div className="row wrap">
           <span className="name">{name}</span>
-          {administrator && <span className="quiet">{t('people.administrator')}</span>}
-          {locked && <Health condition="stopped">{t('people.locked')}</Health>}
-          {user.invited && !user.seen && <Health condition="alone">{t('people.invited')}</Health>}
+          {administrator && <span className="quiet">{t('users.administrator')}</span>}
+          {locked && <Health condition="stopped">{t('users.locked')}</Health>}
+          {user.invited && !user.seen && <Health condition="alone">{t('users.invited')}</Health>}
           {user.seen && <span className="quiet small">{t('account.seen', { time: time(user.seen) })}</span>}
         </div>
         {user.groups.length > 0 && (
-          <div className="quiet small">{t('people.groups', { groups: user.groups.join(', ') })}</div>
+          <div className="quiet small">{t('users.groups', { groups: user.groups.join(', ') })}</div>
         )}
         <UserAccess user={user} />
         {errorMessage && (
@@ -40,28 +40,28 @@ export function UserRow({ user, onInvite }: { user: Person; onInvite: () => Prom
       </div>
       <Menu position="bottom-end">
         <Menu.Target>
-          <ActionIcon variant="subtle" color="gray" loading={busy} aria-label={t('people.change', { name })}>
+          <ActionIcon variant="subtle" color="gray" loading={busy} aria-label={t('users.change', { name })}>
             <IconDots size={18} />
           </ActionIcon>
         </Menu.Target>
         <Menu.Dropdown>
-          <Menu.Item onClick={() => run(onInvite)}>{t('people.newLink')}</Menu.Item>
+          <Menu.Item onClick={() => run(onInvite)}>{t('users.newLink')}</Menu.Item>
           <Menu.Item onClick={() => updateUser({ administrator: !administrator })}>
-            {t(administrator ? 'people.notAdministrator' : 'people.makeAdministrator')}
+            {t(administrator ? 'users.notAdministrator' : 'users.makeAdministrator')}
           </Menu.Item>
           {!isSelf && (
             <>
               <Menu.Item onClick={() => updateUser({ locked: !locked })}>
-                {t(locked ? 'people.unlock' : 'people.lock')}
+                {t(locked ? 'users.unlock' : 'users.lock')}
               </Menu.Item>
               <Menu.Item
                 color="red"
                 onClick={() => {
-                  if (window.confirm(t('people.sure', { name })))
+                  if (window.confirm(t('users.confirmDelete', { name })))
                     run(() => rpc(People.method.delete, { name }))
                 }}
               >
-                {t('people.delete')}
+                {t('users.delete')}
               </Menu.Item>
             </>
           )}
