@@ -1,4 +1,4 @@
-# The types of the calls: npm run generate
+# Generates the TypeScript types of the API. Run it with `npm run generate`.
 version: v2
 inputs:
   - directory: ../proto

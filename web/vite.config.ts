@@ -23,7 +23,7 @@ export default defineConfig({
       'assets/Pretendard-LICENSE.txt',
     ),
   ],
-  base: './', // the manager fills in the path below which a reverse proxy shows the page
+  base: './', // The manager fills in the path under which a reverse proxy serves the page.
   build: {
     outDir: resolvePath('../hasys/manager/page'),
     emptyOutDir: true,
@@ -32,10 +32,10 @@ export default defineConfig({
       onLog: (level, log, write) => log.code !== 'MODULE_LEVEL_DIRECTIVE' && write(level, log),
     },
     target: ['chrome111', 'firefox114', 'safari16.4'],
-    chunkSizeWarningLimit: 2000, // elkjs, which the drawing of flows alone loads
+    chunkSizeWarningLimit: 2000, // Allows for elkjs, which only the flow editor loads.
   },
   server: {
-    // npm run dev -- shows the page of a manager that runs here, with each change of the code at once
+    // `npm run dev` serves the page with hot reloading and forwards API calls to a running manager.
     proxy: {
       '/api': { target: process.env.HASYS_MANAGER ?? 'https://localhost:7443', secure: false, ws: true },
     },
@@ -43,6 +43,6 @@ export default defineConfig({
   test: {
     include: ['tests/**/*.test.ts'],
     environment: 'node',
-    isolate: false, // none changes what another one reads: each module is read once, not once in each file
+    isolate: false, // No test changes shared state, so modules load once instead of once for each file.
   },
 })

@@ -3,7 +3,10 @@ import type { Plugin } from 'vite'
 
 const MIN_SIZE = 2000
 
-/** Each text of the build is there compressed alone: the manager unpacks it for the few that want it plain. */
+/**
+ * Replace the larger text assets of the build with gzip files. The manager decompresses them for the few
+ * clients that do not accept gzip.
+ */
 export function compressed(): Plugin {
   return {
     name: 'compressed',

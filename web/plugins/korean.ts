@@ -1,10 +1,11 @@
-// What the servers say is English. Its Korean texts are those of the command line: one catalogue for both.
+// Server messages are in English. Their Korean translations come from the catalog that the command line also
+// uses.
 import { readFileSync } from 'node:fs'
 import type { Plugin } from 'vite'
 
 const MODULE_ID = 'virtual:korean'
 
-/** The texts of a catalogue of gettext, without plural forms. */
+/** Parse a gettext catalog. Plural forms are not supported. */
 export function parseCatalog(text: string): Record<string, string> {
   const translations: Record<string, string> = {}
   let id = ''
@@ -29,7 +30,7 @@ export function parseCatalog(text: string): Record<string, string> {
   return translations
 }
 
-/** `import texts from 'virtual:korean'` */
+/** Provide the catalog as `import texts from 'virtual:korean'`. */
 export function korean(file: string): Plugin {
   return {
     name: 'korean',

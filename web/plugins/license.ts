@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import type { Plugin } from 'vite'
 
-/** Puts the licence at the head of a font's style sheet beside the font. */
+/** Extract the license from the top of a font's stylesheet and emit it next to the font. */
 export function license(stylesheet: string, name: string): Plugin {
   return {
     name: 'licence',

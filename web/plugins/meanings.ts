@@ -1,10 +1,14 @@
-// What each field of a manifest means: the tables of docs/reference/manifests.md, which come from the schema's comments.
+// The descriptions of manifest fields. They come from the tables of docs/reference/manifests.md, which are
+// generated from the schema's comments.
 import { readFileSync } from 'node:fs'
 import type { Plugin } from 'vite'
 
 const MODULE_ID = 'virtual:meanings'
 
-/** `VirtualIP spec.address` -> text. A kind by itself: what it is. */
+/**
+ * Parse the page into descriptions keyed like `VirtualIP spec.address`. A key that is only a kind describes
+ * that kind.
+ */
 export function parseFieldDescriptions(page: string): Record<string, string> {
   const descriptions: Record<string, string> = {}
   for (const section of page.split(/^## /m).slice(1)) {
@@ -20,7 +24,7 @@ export function parseFieldDescriptions(page: string): Record<string, string> {
   return descriptions
 }
 
-/** `import meanings from 'virtual:meanings'` */
+/** Provide the descriptions as `import meanings from 'virtual:meanings'`. */
 export function meanings(file: string): Plugin {
   return {
     name: 'meanings',

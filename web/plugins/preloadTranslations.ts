@@ -1,4 +1,5 @@
-// first.js loads the words of the reader's language beside the page: index.html names their files.
+// Lists the translation chunks in index.html, so that first.js can load the user's language in parallel with
+// the application.
 import type { Plugin } from 'vite'
 
 const FILES = { en: ['/src/i18n/en.ts'], ko: ['/src/i18n/ko.ts', '\0virtual:korean'] }

@@ -1,4 +1,4 @@
-// Every reason of an event with the text that it makes: the table of docs/reference/events.md.
+// All event reasons with their message templates, from the table in docs/reference/events.md.
 import { readFileSync } from 'node:fs'
 import type { Plugin } from 'vite'
 
@@ -11,7 +11,7 @@ export function parseReasons(page: string): [reason: string, text: string][] {
   ])
 }
 
-/** `import reasons from 'virtual:reasons'` */
+/** Provide the reasons as `import reasons from 'virtual:reasons'`. */
 export function reasons(file: string): Plugin {
   return {
     name: 'reasons',

@@ -1,5 +1,5 @@
-// Runs before anything is drawn, while the page itself is still on its way.
-// Where the browser forbids storage, even a look at it fails. Choices then last as long as the page does.
+// This script runs before the first render, while the application is still loading. If the browser blocks
+// storage, even reading it throws. Preferences are then kept in memory for the lifetime of the page.
 for (const name of ['localStorage', 'sessionStorage'])
   try {
     window[name].getItem('')
@@ -14,16 +14,16 @@ for (const name of ['localStorage', 'sessionStorage'])
     Object.defineProperty(window, name, { value })
   }
 
-// A dark page does not begin with a white flash.
+// Set the color scheme early, so that a dark page does not start with a white flash.
 const storedScheme = localStorage.getItem('mantine-color-scheme-value')
 const prefersDark = matchMedia('(prefers-color-scheme: dark)').matches
 document.documentElement.dataset.mantineColorScheme =
   storedScheme === 'light' || storedScheme === 'dark' ? storedScheme : prefersDark ? 'dark' : 'light'
 
-// Below the path of a reverse proxy all addresses begin with it: see src/api/root.ts.
+// Behind a reverse proxy, all URLs start with this path. See src/api/basePath.ts.
 const basePath = document.querySelector('meta[name=root]')?.content ?? ''
 
-// What the page needs first is asked for now: its words, who looks at it, and the live picture.
+// Request what the application needs first: its translations, the current user and the live snapshot.
 const preferredLanguage = localStorage.getItem('hasys-language') ?? navigator.language
 const language = preferredLanguage.toLowerCase().startsWith('ko') ? 'ko' : 'en'
 document.documentElement.lang = language
@@ -41,7 +41,7 @@ const messages = []
 window.hasysFirst = {
   socket,
   messages,
-  /** The first message; undefined: there will be none. */
+  /** Resolves to the first message, or to undefined if the socket closes without one. */
   firstMessage: new Promise((resolve) => {
     socket.onmessage = ({ data }) => {
       messages.push(data)
@@ -55,4 +55,4 @@ window.hasysFirst = {
     credentials: 'same-origin',
   }),
 }
-window.hasysFirst.visitor.catch(() => {}) // whoever takes it says so
+window.hasysFirst.visitor.catch(() => {}) // The consumer of the promise reports the error.

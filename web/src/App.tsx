@@ -18,10 +18,13 @@ const SingleSignOnCallback = lazy(() =>
   })),
 )
 
-/** Other tabs of this browser: who logs in or out in one of them does so in all. */
+/** The channel to the other tabs of this browser. A login or logout in one tab applies to all of them. */
 const tabChannel = new BroadcastChannel('hasys-visitor')
 
-/** The door for strangers, the frame with its pages for the others. `first`: who looks, or why nobody knows. */
+/**
+ * Render the login pages for anonymous users and the application for logged-in users. `initial` is the
+ * current visitor, or the error that occurred while fetching it.
+ */
 export function App({ initial }: { initial: Visitor | Error }) {
   const [visitor, setVisitor] = useState(() => {
     if (initial instanceof Error) return undefined
@@ -32,7 +35,7 @@ export function App({ initial }: { initial: Visitor | Error }) {
   const [managerUpgraded, setManagerUpgraded] = useState(false)
   const [streamCount, setStreamCount] = useState(0)
   const userName = useRef(visitor?.name)
-  /** Looks are counted as they are asked: the answer to an earlier one says nothing new. */
+  /** Requests for the visitor are numbered, so that a late response to an earlier request is ignored. */
   const lastRequested = useRef(0)
   const lastApplied = useRef(0)
   const { setColorScheme } = useMantineColorScheme()
@@ -56,7 +59,7 @@ export function App({ initial }: { initial: Visitor | Error }) {
   useEffect(() => {
     if (language === 'ko' || language === 'en') setLanguage(language)
   }, [language])
-  // biome-ignore lint/correctness/useExhaustiveDependencies: setColorScheme is another one each time
+  // biome-ignore lint/correctness/useExhaustiveDependencies: setColorScheme has a new identity on each render
   useEffect(() => {
     if (theme === 'light' || theme === 'dark') setColorScheme(theme)
   }, [theme])
@@ -69,7 +72,8 @@ export function App({ initial }: { initial: Visitor | Error }) {
   }, [applyVisitor])
   useEffect(() => {
     tabChannel.onmessage = refreshVisitor
-    if (!userName.current) refreshVisitor() // another tab may have logged in before this one listened
+    // Another tab may have logged in before this one started listening.
+    if (!userName.current) refreshVisitor()
     onLoggedOut(async () => {
       const previousName = userName.current
       await refreshVisitor()
@@ -79,7 +83,7 @@ export function App({ initial }: { initial: Visitor | Error }) {
 
   const name = visitor?.name
   const version = visitor?.version
-  // biome-ignore lint/correctness/useExhaustiveDependencies: a stream that has ended is followed by another one
+  // biome-ignore lint/correctness/useExhaustiveDependencies: a change of streamCount reopens a stream that has ended
   useEffect(() => {
     if (!name) return
     const checkVersion = () =>

@@ -24,21 +24,22 @@ const queryClient = new QueryClient({
   defaultOptions: {
     queries: {
       refetchOnWindowFocus: false,
-      // A refusal stays one; only silence is worth another try.
+      // A rejected call would be rejected again, so retry only if the manager was unreachable.
       retry: (failureCount, error) =>
         failureCount < 2 && error instanceof ApiError && error.code === 'unreached',
     },
   },
 })
 
-/** Who looks at the page, or why that is not known. */
+/** Return the current visitor, or the error that occurred while fetching it. */
 async function fetchVisitor() {
   const preloaded = getPreloadedVisitor()
   const visitor = preloaded ? readResponse(Door.method.look, preloaded) : rpc(Door.method.look, {})
   return visitor.catch((error: unknown) => (error instanceof Error ? error : new Error(String(error))))
 }
 
-// The frame is drawn with the picture in it: twice would take twice as long.
+// Wait for the first snapshot, because rendering the layout without it and again with it would take twice as
+// long.
 Promise.all([
   fetchVisitor(),
   waitForFirstMessage(),

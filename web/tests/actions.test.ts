@@ -60,10 +60,11 @@ test('every operation type is available in the UI', () => {
     getNodeActions(create(NodeViewSchema, { name: 'n1', role: 'Voter', state, figures: { own: processes } })),
   )
   const offered = new Set([...groupActions, ...nodeActions].map((action) => action.spec.type))
-  const elsewhere = [Type.Cancel, Type.Run] // beside what is planned; a command to copy
+  // Cancel is next to a scheduled operation, and Run is a command to copy.
+  const elsewhere = [Type.Cancel, Type.Run]
   const allTypes = Object.values(Type).filter((type) => typeof type === 'number')
   const missing = allTypes.filter((type) => !offered.has(type) && !elsewhere.includes(type))
-  expect(missing).toEqual([Type.Unspecified, Type.Fence]) // the latter is asked for by the leader alone
+  expect(missing).toEqual([Type.Unspecified, Type.Fence]) // Only the leader requests Fence.
 })
 
 test('every action has an equivalent command', () => {

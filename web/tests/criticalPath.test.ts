@@ -26,7 +26,7 @@ test('a step that has never started adds no time to the critical path', () => {
 
 test('a saving is limited by the next longest path', () => {
   expect(findSavings(steps)).toEqual([
-    { kind: 'step', name: 'db', from: '', saved: 3900 }, // ip, pause and app take 4100
+    { kind: 'step', name: 'db', from: '', saved: 3900 }, // ip, pause and app take 4100 ms.
     { kind: 'step', name: 'disk', from: '', saved: 2000 },
     { kind: 'arrow', name: 'db', from: 'disk', saved: 2000 },
   ])

@@ -18,7 +18,7 @@ const getPlaceholders = (text: string) =>
   [...text.matchAll(/\{\{\w+\}\}/g)].map(([placeholder]) => placeholder).sort()
 
 test('every text exists in both languages', () => {
-  // Korean has one form for every number.
+  // Korean has no separate singular form.
   const expected = Object.keys(en).filter((key) => !key.endsWith('_one'))
   expect(Object.keys(ko).sort()).toEqual(expected.sort())
 })

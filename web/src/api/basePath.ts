@@ -1,2 +1,2 @@
-/** Where the addresses of the page begin: empty, or as in `/hasys` below the path of a reverse proxy. */
+/** The prefix of all URLs of the application: empty, or a path such as `/hasys` behind a reverse proxy. */
 export const BASE_PATH = globalThis.document?.querySelector<HTMLMetaElement>('meta[name=root]')?.content ?? ''

@@ -1,4 +1,5 @@
-// Calls to the manager, and through it to a cluster. What they take and give is generated from proto/.
+// RPC client for the manager and, through the manager, for clusters. The message types are generated from
+// proto/.
 import {
   create,
   type DescMessage,
@@ -13,7 +14,7 @@ import { BASE_PATH } from './basePath'
 
 const CONTENT_TYPE = 'application/protobuf'
 
-/** A call that was answered with a no, or with nothing. `message` is a sentence for people, in English. */
+/** A call that was rejected or received no response. `message` is a user-facing sentence in English. */
 export class ApiError extends Error {
   constructor(
     readonly code: string,
@@ -27,17 +28,23 @@ export class ApiError extends Error {
 let token = ''
 let loggedOutHandler = async () => false
 
-/** The token of the visitor: every call but the first ones needs it. */
+/** Set the session token. Every call except the initial ones requires it. */
 export function setToken(newToken: string) {
   token = newToken
 }
 
-/** What to do when the manager says that the session is over. True: the same person is in again, by another tab. */
+/**
+ * Register the handler for an expired session. The handler returns true if the same user has logged in again
+ * in another tab.
+ */
 export function onLoggedOut(handler: () => Promise<boolean>) {
   loggedOutHandler = handler
 }
 
-/** Ask the manager: `ask(Door.method.look, {})`. With the id of a cluster: ask that, with the person's rights. */
+/**
+ * Call a method of the manager, for example `rpc(Door.method.look, {})`. If `cluster` is a cluster ID, call
+ * that cluster with the user's permissions.
+ */
 export async function rpc<I extends DescMessage, O extends DescMessage>(
   method: DescMethodUnary<I, O>,
   request: MessageInitShape<I>,
@@ -62,7 +69,7 @@ export async function rpc<I extends DescMessage, O extends DescMessage>(
   }
 }
 
-/** What a call that is under way gives. */
+/** Wait for a pending call and decode its response. */
 export async function readResponse<I extends DescMessage, O extends DescMessage>(
   method: DescMethodUnary<I, O>,
   pending: Promise<Response>,

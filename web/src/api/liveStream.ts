@@ -1,22 +1,22 @@
-// The stream of /api/live: opened again whenever it ends or falls silent.
+// The WebSocket stream of /api/live. It reconnects whenever the connection closes or times out.
 import type { Live } from '../generated/hasys/manager/v1/manager_pb'
 import { BASE_PATH } from './basePath'
 import { decodeLiveMessage, takePreloadedStream } from './preload'
 
-/** One comes each second. After so many milliseconds without any the stream counts as dead. */
+/** The manager sends a message every second. The connection counts as dead after this long without one. */
 export const IDLE_TIMEOUT_MS = 5000
 const INITIAL_BACKOFF_MS = 300
 const MAX_BACKOFF_MS = 5000
-/** The manager closes with it when the session is over. */
+/** The WebSocket close code that the manager sends when the session has ended. */
 const SESSION_ENDED_CODE = 4401
 
 export interface StreamListener {
-  /** `first`: it has everything; forget what was known. */
+  /** If `isFirst` is true, the message is a full snapshot and replaces all earlier state. */
   onMessage(message: Live, isFirst: boolean): void
   onSessionEnded(): void
 }
 
-/** Listen until the function that is returned is called. */
+/** Open the stream and return a function that closes it. */
 export function openLiveStream(listener: StreamListener, url = getLiveUrl()): () => void {
   let socket: WebSocket | undefined
   let timer: ReturnType<typeof setTimeout> | undefined
@@ -61,7 +61,7 @@ export function openLiveStream(listener: StreamListener, url = getLiveUrl()): ()
       } else reconnect()
     }
   }
-  // A laptop that wakes up, or a cable that is back: no reason to wait.
+  // Skip the backoff when the network returns, for example after a laptop wakes up.
   const reconnectNow = () => {
     if (stopped || socket?.readyState === WebSocket.OPEN) return
     backoff = INITIAL_BACKOFF_MS

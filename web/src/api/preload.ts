@@ -1,14 +1,14 @@
-// What public/first.js asked for while this page was still on its way.
+// Access to the requests that public/first.js started while the application was still loading.
 import { fromBinary } from '@bufbuild/protobuf'
 import { type Live, LiveSchema } from '../generated/hasys/manager/v1/manager_pb'
 
 interface Preload {
   socket: WebSocket
-  /** Messages that came so far. */
+  /** The messages received so far. */
   messages: ArrayBuffer[]
   firstMessage: Promise<ArrayBuffer | undefined>
   visitor: Promise<Response>
-  /** Its first message was taken already. */
+  /** True if the first message of the stream has already been consumed. */
   firstMessageConsumed?: boolean
 }
 
@@ -18,10 +18,13 @@ declare global {
   }
 }
 
-/** Milliseconds that the first drawing waits for the picture. */
+/** How long the first render waits for the first snapshot. */
 const FIRST_MESSAGE_TIMEOUT_MS = 700
 
-/** The first message of the stream; undefined: there is none yet, the page is drawn without. */
+/**
+ * Return the first message of the live stream, or undefined if it does not arrive in time. The page then
+ * renders without it.
+ */
 export async function waitForFirstMessage(): Promise<Live | undefined> {
   const timeout = new Promise<undefined>((resolve) => setTimeout(resolve, FIRST_MESSAGE_TIMEOUT_MS))
   const preload = window.hasysFirst
@@ -32,12 +35,15 @@ export async function waitForFirstMessage(): Promise<Live | undefined> {
   return decodeLiveMessage(data)
 }
 
-/** Who looks at the page: the answer of `Door.Look`. */
+/** Return the pending response of `Door.Look`, which identifies the current user. */
 export function getPreloadedVisitor(): Promise<Response> | undefined {
   return window.hasysFirst?.visitor
 }
 
-/** The stream, for whoever takes it first, unless it has ended. */
+/**
+ * Hand the preloaded stream to the first caller. Return undefined to later callers, and if the stream has
+ * closed.
+ */
 export function takePreloadedStream(): Preload | undefined {
   const preload = window.hasysFirst
   window.hasysFirst = undefined

@@ -1,4 +1,4 @@
-// Somebody has seen what is wrong and takes care of it: who, when, and a word about it.
+// The acknowledgement of a problem: which user is handling it, since when, and an optional note.
 import { Button, Popover, TextInput } from '@mantine/core'
 import IconUserCheck from '@tabler/icons-react/icons/IconUserCheck'
 import { useMutation, useQueryClient } from '@tanstack/react-query'
@@ -9,7 +9,10 @@ import { useI18n } from '../i18n/format'
 
 interface AcknowledgeButtonProps {
   cluster: string
-  /** Its name there; empty: the newest event that tells of trouble of the group. */
+  /**
+   * The name of the event in the cluster. If it is empty, the newest event that reports a problem of the
+   * group is used.
+   */
   event?: string
   group?: string
   acknowledgement?: Acknowledgement

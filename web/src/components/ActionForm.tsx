@@ -20,13 +20,13 @@ import { ShellCommand } from './ShellCommand'
 interface ActionFormProps {
   cluster: Cluster
   action: Action
-  /** May the person do it here? Else the page shows the command for somebody who may. */
+  /** True if the user may run the action here. Otherwise the form shows the equivalent command. */
   allowed: boolean
   onStarted: (operation: string) => void
   onClose: () => void
 }
 
-/** The question before anything is done, with what would follow. */
+/** Ask for confirmation of an action, and show its predicted effects. */
 export function ActionForm({ cluster, action, allowed, onStarted, onClose }: ActionFormProps) {
   const { t, localize } = useI18n()
   const [choice, setChoice] = useState(action.choices?.[0] ?? '')
@@ -34,7 +34,7 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
   const [confirmation, setConfirmation] = useState('')
   const [scheduledTime, setScheduledTime] = useState('')
   const zone = useTimeZone()
-  const [requestId] = useState(() => crypto.randomUUID()) // a double click is one operation
+  const [requestId] = useState(() => crypto.randomUUID()) // A double click must create only one operation.
   const time = action.time &&
     scheduledTime && { [action.time]: timestampFromMs(parseLocalTime(scheduledTime, zone)) }
   const [accepted, setAccepted] = useState<readonly string[]>([])
@@ -144,7 +144,7 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
   )
 }
 
-/** What has been accepted, and what the cluster asks for next. */
+/** Return the risks accepted so far, followed by the next one that the cluster requires. */
 function getRisksToShow(accepted: readonly string[], next = ''): readonly string[] {
   return !next || accepted.includes(next) ? accepted : [...accepted, next]
 }
@@ -157,7 +157,7 @@ interface ChoiceListProps {
   subject: string
 }
 
-/** Where to, or what of it; beside each node what speaks against it. */
+/** Let the user choose the target of the action, and show any obstacle next to each node. */
 function ChoiceList({ action, choice, onSelect, forecast, subject }: ChoiceListProps) {
   const { t, localize } = useI18n()
   const groupForecast = forecast?.groups.find((group) => group.name === subject)
@@ -180,7 +180,7 @@ function ChoiceList({ action, choice, onSelect, forecast, subject }: ChoiceListP
   )
 }
 
-/** What would follow, as the cluster itself foresees it. */
+/** Show the effects of the action as the cluster predicts them. */
 function Forecast({ response, error }: { response?: WhatIfResponse; error?: string }) {
   const { t, localize } = useI18n()
   if (!response)
@@ -231,7 +231,7 @@ function GroupChange({ group }: { group: GroupForecast }) {
   )
 }
 
-/** For somebody who may not do it here. */
+/** Show the equivalent command to a user who may not run the action here. */
 function CommandFallback({ text }: { text: string }) {
   const { t } = useI18n()
   return (

@@ -1,4 +1,4 @@
-// Doing something: what would follow, the yes, each step as it happens, and an end that nobody can overlook.
+// The UI for running an operation: preview, confirmation, live progress and a prominent result.
 import { Button, Menu, Modal } from '@mantine/core'
 import IconDots from '@tabler/icons-react/icons/IconDots'
 import { useState } from 'react'
@@ -15,7 +15,10 @@ interface ActionMenuProps {
   permissions: UserPermissions
 }
 
-/** A button for what most people want now, and a menu with the rest; forced ones stand apart. */
+/**
+ * Render a button for the most likely action and a menu with the others. Forced actions have their own
+ * section.
+ */
 export function ActionMenu({ cluster, actions, permissions }: ActionMenuProps) {
   const { t } = useI18n()
   const [openAction, setOpenAction] = useState<Action>()
@@ -60,7 +63,7 @@ export function ActionMenu({ cluster, actions, permissions }: ActionMenuProps) {
   )
 }
 
-/** The question, and then how it goes. */
+/** Show the confirmation form, and then the progress of the operation. */
 export function ActionDialog({
   cluster,
   action,

@@ -8,7 +8,7 @@ import { Clusters } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
 import { ShellCommand } from './ShellCommand'
 
-/** One command on a node, and what it prints pasted here. */
+/** Add a cluster. The user runs one command on a node and pastes its output here. */
 export function AddCluster() {
   const { t, localize } = useI18n()
   const [open, { open: openDialog, close }] = useDisclosure()

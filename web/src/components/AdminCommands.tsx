@@ -4,7 +4,10 @@ import { useI18n } from '../i18n/format'
 import { Panel } from './Panel'
 import { ShellCommand } from './ShellCommand'
 
-/** What only an administrator's certificate may do: the command to type on a node. `commands`: by the name of its text. */
+/**
+ * Show the commands for tasks that require an administrator certificate and run on a node. The keys of
+ * `commands` are text keys in `cli`.
+ */
 export function AdminCommands({ commands }: { commands: Record<string, string> }) {
   const { t } = useI18n()
   const names = Object.keys(commands)

@@ -14,7 +14,7 @@ interface BusinessGroupSelectProps {
   onSelect: (path: string) => void
 }
 
-/** The tree of business groups, to choose one of them. Nothing where no group has a label for it. */
+/** Render a selector with the tree of business groups. Render nothing if no group has the label. */
 export function BusinessGroupSelect({ rows, selected, onSelect }: BusinessGroupSelectProps) {
   const { t } = useI18n()
   const tree = useMemo(() => new Map(listBusinessGroups(rows).map((entry) => [entry.path, entry])), [rows])

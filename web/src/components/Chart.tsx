@@ -1,4 +1,4 @@
-// Lines over time, with one cursor for all charts of a page.
+// A time series chart. All charts of a page share one cursor.
 import 'uplot/dist/uPlot.min.css'
 import { useComputedColorScheme } from '@mantine/core'
 import { useEffect, useRef } from 'react'
@@ -7,10 +7,13 @@ import { useI18n } from '../i18n/format'
 import type { ChartMarker, Outage, TimeSpan } from '../state/annotations'
 import classes from './Chart.module.css'
 
-/** Pixels beside the drawing, where the values stand: whatever must be in line with it has the same. */
+/**
+ * The margin of the plot area, which holds the axis values. Elements that align with the chart use the same
+ * margins.
+ */
 export const LEFT_MARGIN_PX = 62
 export const RIGHT_MARGIN_PX = 8
-/** Pixels within which a click means a mark. */
+/** The distance within which a click hits a marker. */
 const HIT_RADIUS_PX = 7
 
 export interface ChartSeries {
@@ -21,17 +24,17 @@ export interface ChartSeries {
 }
 
 interface ChartProps {
-  /** What it shows, for those who do not see it. */
+  /** The accessible name of the chart. */
   label: string
   span: TimeSpan
-  /** Seconds since 1970, and for each line as many values. */
+  /** Seconds since the Unix epoch. Each series has one value for each time. */
   times: readonly number[]
   lines: ChartSeries[]
   markers: readonly ChartMarker[]
   outages: readonly Outage[]
-  /** Where a click on a mark leads. */
+  /** Called with the link of a clicked marker. */
   onNavigate: (href: string) => void
-  /** Largest value; absent: as large as the values are. */
+  /** The maximum of the y axis. If it is absent, the axis fits the values. */
   max?: number
   height?: number
   formatValue: (value: number) => string
@@ -126,7 +129,7 @@ export function Chart(props: ChartProps) {
     }
   }, [scheme, seriesKey, height, language, timeZone, hours])
 
-  // biome-ignore lint/correctness/useExhaustiveDependencies: they say that there are new values
+  // biome-ignore lint/correctness/useExhaustiveDependencies: these dependencies signal new values
   useEffect(() => {
     chart.current?.setData(toPlotData(latest.current))
   }, [times, seriesKey])
@@ -146,7 +149,9 @@ function findNearestMarker(plot: uPlot, markers: readonly ChartMarker[]): ChartM
   return nearest && getDistance(nearest) <= HIT_RADIUS_PX ? nearest : undefined
 }
 
-/** Behind the lines: outages as wide as they lasted, and a line for each mark. */
+/**
+ * Draw the annotations behind the series: a band for the duration of each outage and a line for each marker.
+ */
 function drawAnnotations(plot: uPlot, { markers, outages }: ChartProps, getColor: (name: string) => string) {
   const { ctx, bbox } = plot
   const colorVariables = { failed: '--bad', moving: '--moving' } as Record<string, string>

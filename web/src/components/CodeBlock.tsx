@@ -8,7 +8,7 @@ interface CodeBlockProps {
   text: string
 }
 
-/** A text to type or to keep elsewhere, ready to copy. */
+/** Show a command or other text with a description and a copy button. */
 export function CodeBlock({ description, text }: CodeBlockProps) {
   const { t } = useI18n()
   return (

@@ -4,16 +4,16 @@ import { type ReactNode, useState } from 'react'
 import { useI18n } from '../i18n/format'
 
 interface ConfirmButtonProps {
-  /** What is done: on the button, and as the title of the question. */
+  /** The name of the action, used as the button label and the dialog title. */
   title: string
-  /** The word to type as a yes. */
+  /** The text that the user must type to confirm. */
   confirmationText: string
   onConfirm: () => Promise<unknown>
-  /** What follows. */
+  /** A description of the consequences. */
   children: ReactNode
 }
 
-/** A button for what cannot be taken back. */
+/** Render a button for an irreversible action, with a confirmation dialog. */
 export function ConfirmButton({ title, confirmationText, onConfirm, children }: ConfirmButtonProps) {
   const { t, localize } = useI18n()
   const [open, setOpen] = useState(false)

@@ -13,13 +13,13 @@ interface Counter {
 interface CountersProps {
   label: string
   total: number
-  /** Those that count nothing are left out. */
+  /** Counters with a count of zero are hidden. */
   counts: Counter[]
   selected: string
   onSelect: (key: string) => void
 }
 
-/** How many there are of each kind. A click shows these alone, another one everything again. */
+/** Show a count for each category. A click filters by that category, and a second click clears the filter. */
 export function Counters({ label, total, counts, selected, onSelect }: CountersProps) {
   const { t, number } = useI18n()
   return (

@@ -1,19 +1,19 @@
 import { type ReactNode, Suspense, useEffect, useState } from 'react'
 
-/** Milliseconds after which it is drawn although the browser is busy. */
+/** The time after which the callback runs even if the browser is still busy. */
 const IDLE_TIMEOUT_MS = 2000
 
-/** What nobody sees in the first moment: it comes when the browser has drawn the rest. */
+/** Render content that is not visible at first, after the browser has rendered everything else. */
 export function Deferred({ children }: { children: ReactNode }) {
   const [ready, setReady] = useState(false)
   useEffect(() => runWhenIdle(() => setReady(true)), [])
   return ready && <Suspense>{children}</Suspense>
 }
 
-/** Calls it once; the function that is returned takes that back. */
+/** Run `callback` once when the browser is idle. Return a function that cancels it. */
 export function runWhenIdle(callback: () => void): () => void {
   if (!('requestIdleCallback' in window)) {
-    const timer = setTimeout(callback, 200) // Safari
+    const timer = setTimeout(callback, 200) // Safari has no requestIdleCallback.
     return () => clearTimeout(timer)
   }
   const handle = requestIdleCallback(callback, { timeout: IDLE_TIMEOUT_MS })

@@ -6,7 +6,7 @@ import { clusterPath } from '../state/url'
 import { ConfirmButton } from './ConfirmButton'
 import { ShellCommand } from './ShellCommand'
 
-/** `allowed`: does the cluster let this person do it? Else he gets the command for somebody who may. */
+/** Render the button that deletes a group. If `allowed` is false, show the equivalent command instead. */
 export function DeleteGroup({ cluster, name, allowed }: { cluster: string; name: string; allowed: boolean }) {
   const { t } = useI18n()
   const [, navigate] = useLocation()

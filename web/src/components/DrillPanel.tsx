@@ -9,7 +9,7 @@ import { ActionDialog } from './ActionMenu'
 import { DrillSteps } from './DrillSteps'
 import { Panel } from './Panel'
 
-/** Would the group come up elsewhere? What the last drill said, and a button for the next. */
+/** Show whether the last drill could start the group on another node, with a button to run a new drill. */
 export function DrillPanel({
   cluster,
   view,

@@ -6,7 +6,7 @@ import { Health } from './Health'
 
 const CONDITIONS: Record<string, Condition> = { Ok: 'well', Failed: 'failed' }
 
-/** What a drill started and asked, in its order. */
+/** List the steps that a drill started and checked, in order. */
 export function DrillSteps({ report }: { report: DrillReport }) {
   const { t, localize, duration } = useI18n()
   const hasMultipleGroups = report.groups.length > 1

@@ -11,7 +11,7 @@ const SEVERITIES = {
   Normal: { health: 'silent', Icon: IconInfoCircle },
 }
 
-/** What happened, newest first. */
+/** List events, newest first. */
 export function EventList({ events, limit = 12 }: { events: readonly Event[]; limit?: number }) {
   const { t, localize, time, fullTime } = useI18n()
   if (!events.length) return <p className={`quiet small ${classes.none}`}>{t('event.none')}</p>
@@ -31,7 +31,7 @@ export function EventList({ events, limit = 12 }: { events: readonly Event[]; li
   )
 }
 
-/** Two lists that overlap, as one: newest first. */
+/** Merge two overlapping lists of events, newest first. */
 export function mergeEvents(live: readonly Event[], stored: readonly Event[] = []): Event[] {
   const eventsByName = new Map([...stored, ...live].map((event) => [event.metadata?.name ?? '', event]))
   const getSequence = (event: Event) => Number(event.metadata?.name.replace(/\D/g, '') ?? 0)

@@ -14,7 +14,7 @@ const CONDITIONS: Record<string, Condition> = {
   Failed: 'failed',
 }
 
-/** The nodes of a farm, and which part of the clients each of them has. */
+/** List the instances of a farm with the share of clients that each one serves. */
 export function FarmInstances({ instances }: { instances: readonly SeatView[] }) {
   const { t, localize } = useI18n()
   return (

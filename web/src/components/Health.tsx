@@ -26,7 +26,7 @@ export function HealthIcon({ condition, size = 18 }: { condition: Condition; siz
   )
 }
 
-/** How something is: a picture and a word, so that nobody needs the colour. */
+/** Show a condition as an icon and a label, so that it does not depend on color alone. */
 export function Health({ condition, children }: { condition: Condition; children?: string }) {
   const { t } = useI18n()
   return (
@@ -37,7 +37,7 @@ export function Health({ condition, children }: { condition: Condition; children
   )
 }
 
-/** The same where there is no room for a word. */
+/** Show a condition as a dot, where there is no space for a label. */
 export function HealthDot({ condition }: { condition: Condition }) {
   const { t } = useI18n()
   return (

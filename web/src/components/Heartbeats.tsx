@@ -12,16 +12,16 @@ const CONDITIONS: Record<HeartbeatState, Condition> = {
   silent: 'failed',
   unknown: 'silent',
 }
-/** From so many pairs on only those are shown where something is wrong. */
+/** With more pairs than this, only the pairs with a fault are shown. */
 const MAX_PAIRS = 15
 
-/** Which network carries heartbeats between whom, and since when one does not. */
+/** Show the heartbeat state of each network between each pair of nodes, and when each fault began. */
 export function Heartbeats({ cluster }: { cluster: Cluster }) {
   const { t } = useI18n()
   const pairs = getHeartbeatPairs(cluster.nodes.values())
   const faulty = pairs.filter((pair) => pair.paths.some((path) => path.state !== 'well'))
   const visible = pairs.length > MAX_PAIRS ? faulty : pairs
-  if (!pairs.some((pair) => pair.paths.length)) return null // servers of an older version do not tell it
+  if (!pairs.some((pair) => pair.paths.length)) return null // Servers of older versions do not report this.
   return (
     <Panel title={t('networks.title')}>
       {visible.length < pairs.length && (

@@ -2,7 +2,7 @@ import type { NodeView } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
 import classes from './InterfaceList.module.css'
 
-/** Each interface of a node with its traffic, and in words what is wrong with it. */
+/** List the network interfaces of a node with their traffic or their fault. */
 export function InterfaceList({ node }: { node: NodeView }) {
   const { t, localize, bytes } = useI18n()
   const traffic = node.figures?.traffic ?? {}

@@ -1,4 +1,4 @@
-/** The sign of hasys: one that serves, and one that stands by. */
+/** Render the hasys logo: a disc for the Active and a ring for the Standby. */
 export function Logo({ size = 28 }: { size?: number }) {
   return (
     <svg width={size} height={size} viewBox="0 0 32 32" aria-hidden="true">

@@ -15,11 +15,11 @@ const CONDITIONS: Record<string, Condition> = {
 
 interface MonitorListProps {
   monitors: readonly MonitorView[]
-  /** For somebody who may let them look now. */
+  /** Set if the user may run the monitors on demand. */
   testTarget?: { cluster: string; group: string; nodes: readonly string[] }
 }
 
-/** What is watched, how it is, and what follows when it fails. */
+/** List the monitors with their target, their state and their action on failure. */
 export function MonitorList({ monitors, testTarget }: MonitorListProps) {
   const { t, localize } = useI18n()
   if (!monitors.length) return <p className={`quiet small ${classes.none}`}>{t('monitor.none')}</p>

@@ -10,7 +10,7 @@ import { NodeHealth } from './NodeHealth'
 import { RoleBadge } from './RoleBadge'
 import { Sparkline } from './Sparkline'
 
-/** One node as its group sees it: role, health, load, networks. */
+/** Show a node in the context of one group: its role, health, load and networks. */
 export function NodeCard({ cluster, name, group }: { cluster: Cluster; name: string; group: GroupNews }) {
   const { t, localize } = useI18n()
   const node = cluster.nodes.get(name)

@@ -3,7 +3,7 @@ import { useI18n } from '../i18n/format'
 import { getNodeCondition } from '../state/health'
 import { Health } from './Health'
 
-/** How a node is, in its own words. `silent`: its cluster is not heard. */
+/** Show the health of a node, labeled with its own state. `unreachable` refers to the node's cluster. */
 export function NodeHealth({ node, unreachable }: { node: NodeView; unreachable?: boolean }) {
   const { t, localize } = useI18n()
   const condition = unreachable ? 'silent' : getNodeCondition(node)

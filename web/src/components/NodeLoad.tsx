@@ -2,7 +2,7 @@ import { useI18n } from '../i18n/format'
 import { useLoadSeries } from '../state/liveStore'
 import { Sparkline } from './Sparkline'
 
-/** Processor or memory of a node: now, and in the last two minutes. */
+/** Show a node's current CPU or memory usage, with a sparkline of the last two minutes. */
 export function NodeLoad({
   cluster,
   node,

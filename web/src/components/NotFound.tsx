@@ -2,7 +2,7 @@ import { Button, Title } from '@mantine/core'
 import { Link } from 'wouter'
 import { useI18n } from '../i18n/format'
 
-/** There is nothing at this address, or not any more. */
+/** Report that the requested page or object does not exist, or no longer exists. */
 export function NotFound({ name }: { name?: string }) {
   const { t } = useI18n()
   return (

@@ -18,14 +18,14 @@ const POLL_INTERVAL_MS = 400
 interface OperationProgressProps {
   cluster: Cluster
   action: Action
-  /** Name of the operation. */
+  /** The name of the operation. */
   operation: string
-  /** The event before it. */
+  /** The name of the last event before the operation. */
   afterEvent: string
   onClose: () => void
 }
 
-/** Step by step what an operation does, until it has ended well or badly. */
+/** Show the progress of an operation until it succeeds or fails. */
 export function OperationProgress({
   cluster,
   action,
@@ -109,7 +109,10 @@ export function OperationProgress({
   )
 }
 
-/** A drill that never began leaves the result of the last one. */
+/**
+ * Return whether a new drill has started. If it failed to start, the report is still that of the previous
+ * drill.
+ */
 function isNewDrill(current?: Timestamp, previous?: Timestamp): boolean {
   return current !== undefined && (current.seconds !== previous?.seconds || current.nanos !== previous.nanos)
 }

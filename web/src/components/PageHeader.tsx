@@ -6,16 +6,16 @@ import { clusterPath } from '../state/url'
 import classes from './PageHeader.module.css'
 
 interface PageHeaderProps {
-  /** Above the title, unless the page is the cluster's own. */
+  /** Linked above the title. Omit it on the cluster's own page. */
   cluster?: Cluster
   title: string
-  /** Beside the title: how it is. */
+  /** The status, shown next to the title. */
   state?: ReactNode
-  /** At the other end: what can be done. */
+  /** The available actions, shown at the opposite end. */
   actions?: ReactNode
 }
 
-/** The head of a page about one thing. */
+/** Render the header of a page about a single object. */
 export function PageHeader({ cluster, title, state, actions }: PageHeaderProps) {
   return (
     <header className={classes.head}>

@@ -3,14 +3,14 @@ import classes from './Panel.module.css'
 
 interface PanelProps {
   title: string
-  /** Beside the title: a count, a button. */
+  /** Content next to the title, such as a count or a button. */
   aside?: ReactNode
   children: ReactNode
-  /** Without the space around the contents: for tables and lists. */
+  /** Removes the padding around the content, for tables and lists. */
   flush?: boolean
 }
 
-/** A part of a page with a heading. */
+/** Render a section of a page with a heading. */
 export function Panel({ title, aside, children, flush }: PanelProps) {
   const id = useId()
   return (
@@ -24,7 +24,7 @@ export function Panel({ title, aside, children, flush }: PanelProps) {
   )
 }
 
-/** Names and values, one under the other. What has no value is not shown. */
+/** Render a list of names and values. Entries without a value are omitted. */
 export function PropertyList({ items }: { items: [string, ReactNode][] }) {
   return (
     <dl className={classes.facts}>

@@ -8,7 +8,7 @@ import { canFailOver, isAutoFailoverOff } from '../state/health'
 import type { Cluster } from '../state/snapshot'
 import classes from './ProtectionChecklist.module.css'
 
-/** What stands between a fault and the users of the service, point by point. */
+/** List the mechanisms that protect the service's users from a fault, and whether each is in effect. */
 export function ProtectionChecklist({
   cluster,
   view,

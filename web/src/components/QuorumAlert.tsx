@@ -4,7 +4,10 @@ import { getSites } from '../state/sites'
 import type { Cluster } from '../state/snapshot'
 import { ShellCommand } from './ShellCommand'
 
-/** What is still true of a cluster that cannot decide, and the way out. `group`: on the page of that group. */
+/**
+ * Explain the state of a cluster without a quorum and how to recover. `group` is set on the page of that
+ * group.
+ */
 export function QuorumAlert({ cluster, group }: { cluster: Cluster; group?: string }) {
   const { t, localize } = useI18n()
   if (!cluster.view) return null
@@ -47,7 +50,9 @@ export function QuorumAlert({ cluster, group }: { cluster: Cluster; group?: stri
   )
 }
 
-/** Another site has taken over while this one serves: an operator has to choose. */
+/**
+ * Warn that another site has taken over while this one still serves. An operator must choose between them.
+ */
 function CompetingSiteAlert({ cluster, competingSite }: { cluster: Cluster; competingSite: string }) {
   const { t } = useI18n()
   return (
@@ -59,7 +64,7 @@ function CompetingSiteAlert({ cluster, competingSite }: { cluster: Cluster; comp
   )
 }
 
-/** What is known of each site, and who may still serve there. */
+/** List the state of each site and the groups that may still be running there. */
 function SiteList({ cluster }: { cluster: Cluster }) {
   const { t } = useI18n()
   const sites = getSites(cluster)

@@ -12,7 +12,7 @@ import { Panel } from './Panel'
 const MAX_OPERATIONS = 8
 const CONDITIONS: Record<string, Condition> = { Succeeded: 'well', Failed: 'failed', Running: 'moving' }
 
-/** Who asked for what lately, why, and how it ended. `group`: about that one alone. */
+/** List recent operations with their actor, reason and result. `group` restricts the list to one group. */
 export function RecentOperations({
   cluster,
   group = '',

@@ -21,11 +21,13 @@ const CONDITIONS: Record<string, Condition> = {
 interface ResourceFlowProps {
   view: GroupView
   resources: readonly Resource[]
-  /** Newest first: they say how long a step took. */
+  /** The events, newest first. They provide the start duration of each step. */
   events: readonly Event[]
 }
 
-/** The steps of a group in the order of their start, as they are now. One that is chosen tells more. */
+/**
+ * Show the steps of a group in start order with their current state, and the details of the selected step.
+ */
 export function ResourceFlow({ view, resources, events }: ResourceFlowProps) {
   const { t, localize } = useI18n()
   const [selected, setSelected] = useState('')

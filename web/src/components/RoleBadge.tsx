@@ -1,6 +1,6 @@
 import { useI18n } from '../i18n/format'
 
-/** Who serves and who stands by: a filled circle and a ring, as in the sign of hasys, with the word. */
+/** Show a role with its label: a disc for Active and a ring for Standby, as in the hasys logo. */
 export function RoleBadge({ role }: { role: string }) {
   const { t, localize } = useI18n()
   const active = role === 'Active'

@@ -7,7 +7,7 @@ import { OperationSpec_Type as Type } from '../generated/hasys/v1/objects_pb'
 import { useI18n } from '../i18n/format'
 import classes from './ScheduledOperations.module.css'
 
-/** What begins or ends by itself at a time. */
+/** List the operations that start or end at a scheduled time. */
 export function ScheduledOperations({
   cluster,
   view,

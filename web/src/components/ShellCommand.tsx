@@ -3,7 +3,7 @@ import IconCheck from '@tabler/icons-react/icons/IconCheck'
 import IconCopy from '@tabler/icons-react/icons/IconCopy'
 import { useI18n } from '../i18n/format'
 
-/** Something to type on a node, and a button that copies it. */
+/** Show a command to run on a node, with a copy button. */
 export function ShellCommand({ text }: { text: string }) {
   const { t } = useI18n()
   return (

@@ -8,7 +8,7 @@ import { useI18n } from '../i18n/format'
 import { SILENCES_KEY } from '../pages/notifications/useSave'
 import { Health } from './Health'
 
-/** Is nobody told of this group now? Whoever `may` changes that. */
+/** Show whether notifications for a group are silenced. If `allowed` is true, offer to silence them. */
 export function SilenceIndicator({
   cluster,
   group,

@@ -1,4 +1,4 @@
-/** A little line of percentages, oldest first. The number beside it says the last one. */
+/** Render a sparkline of percentages, oldest first. The caller shows the latest value next to it. */
 export function Sparkline({
   values,
   width = 48,

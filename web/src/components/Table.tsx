@@ -21,41 +21,43 @@ export interface Column<T> {
   id: string
   header: string
   cell: (row: T) => ReactNode
-  /** What the column is sorted by; without it nobody can sort by it. */
+  /** Return the value to sort by. A column without this function is not sortable. */
   sortValue?: (row: T) => string | number
   width?: number | string
-  /** Only where there is room: from so many pixels of window on. */
+  /** The minimum window width, in pixels, at which the column is shown. */
   minViewport?: 600 | 900 | 1200 | 1400
   alignRight?: boolean
 }
 
 interface TableProps<T> {
-  /** What the table is, for those who do not see it. */
+  /** The accessible name of the table. */
   label: string
   rows: T[]
   columns: Column<T>[]
   getRowKey: (row: T) => string
-  /** Where a click on the row leads. Give the first cell a link to the same place, for the keyboard. */
+  /**
+   * Return the target of a click on the row. For keyboard users, the first cell must link to the same target.
+   */
   getRowHref?: (row: T) => string
   empty: ReactNode
-  /** Pixels of a row: what does not fit is cut off. */
+  /** The row height in pixels. Content that does not fit is clipped. */
   rowHeight?: number
-  /** Rows that may be wrong by now. */
+  /** Return whether the row's data may be out of date. */
   isRowStale?: (row: T) => boolean
-  /** Word of the address that keeps the order. */
+  /** The query parameter that stores the sort order. */
   sortParam?: string
 }
 
 const features = tableFeatures({ rowSortingFeature, sortedRowModel: createSortedRowModel() })
 
-/** A table of any length: what cannot be seen is not drawn. In the given order until somebody sorts it. */
+/** Render a virtualized table of any length. Rows keep the given order until the user sorts them. */
 export function Table<T extends object>(props: TableProps<T>) {
   const { rows, columns, getRowKey, getRowHref, rowHeight = 40, sortParam = 'sort' } = props
   const [order, setOrder] = useUrlParam(sortParam)
   const [, navigate] = useLocation()
   const body = useRef<HTMLTableSectionElement>(null)
   const [top, setTop] = useState(0)
-  // biome-ignore lint/correctness/useExhaustiveDependencies: what stands above the table may have grown
+  // biome-ignore lint/correctness/useExhaustiveDependencies: the content above the table may have grown
   useLayoutEffect(() => {
     if (body.current) setTop(body.current.getBoundingClientRect().top + window.scrollY)
   }, [rows.length])
@@ -171,7 +173,7 @@ interface TableRowProps {
   onOpen?: (row: object) => void
 }
 
-/** Drawn again only when its row has changed. */
+/** Memoized, so that a row renders again only when its data changes. */
 const TableRow = memo(function TableRow({ row, index, columns, height, stale, onOpen }: TableRowProps) {
   const handleClick = (event: MouseEvent) => {
     const control = (event.target as HTMLElement).closest('a, button, input, label')
@@ -212,7 +214,7 @@ function compareByValue(
   return String(left).localeCompare(String(right), undefined, { numeric: true })
 }
 
-/** Arrows go from line to line, as in `hasys top`. */
+/** Move the focus between rows with the arrow keys, as in `hasys top`. */
 function handleArrowKeys(event: KeyboardEvent<HTMLTableElement>) {
   const down = event.key === 'ArrowDown'
   if (!down && event.key !== 'ArrowUp') return

@@ -1,4 +1,5 @@
-// One look of a monitor, before it is saved or after: what it sees on each node, and nothing follows from it.
+// Runs a monitor once, before or after it is saved, and shows the result on each node. The result triggers no
+// action.
 import { Button } from '@mantine/core'
 import IconEye from '@tabler/icons-react/icons/IconEye'
 import { useMutation } from '@tanstack/react-query'
@@ -15,9 +16,9 @@ interface TryMonitorProps {
   cluster: string
   group: string
   name: string
-  /** Where it would look now. */
+  /** The nodes on which the monitor would currently run. */
   nodes: readonly string[]
-  /** As it would be; absent: as it is stored. */
+  /** The unsaved manifest. If it is absent, the stored monitor is used. */
   manifest?: Manifest
 }
 
@@ -73,7 +74,7 @@ export function TryMonitor({ cluster, group, name, nodes, manifest }: TryMonitor
   )
 }
 
-/** Raises `Error` with what is wrong with the form. */
+/** Parse the manifest into a monitor spec. Throw `Error` with the validation errors if it is invalid. */
 async function parseMonitorSpec(manifest: Manifest): Promise<MonitorSpec | undefined> {
   const parsed = await rpc(Manifests.method.read, { text: JSON.stringify(manifest), rules: true })
   const faults = parsed.faults.map(({ fault }) => `${fault?.field}: ${fault?.message}`)
@@ -89,7 +90,10 @@ interface CheckRequest {
   spec?: MonitorSpec
 }
 
-/** A node that does not answer is one line of the answer. Raises `Denied` with the command for somebody who may. */
+/**
+ * Run the check on one node. An unreachable node yields a result, not an exception. If the user lacks
+ * permission, throw `PermissionDeniedError` with the equivalent command.
+ */
 async function runCheck(cluster: string, request: CheckRequest): Promise<CheckResult> {
   try {
     const response = await rpc(Nodes.method.tryMonitor, request, cluster)

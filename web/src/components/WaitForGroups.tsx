@@ -2,7 +2,10 @@ import { useEffect, useRef } from 'react'
 import { useI18n } from '../i18n/format'
 import { useCluster } from '../state/liveStore'
 
-/** Below a command that makes groups: notices when they are there. `groups` that were there before are none of its. */
+/**
+ * Wait for a displayed command to create `groups`, then call `onCreated`. Groups that already existed do not
+ * trigger the call.
+ */
 export function WaitForGroups({
   cluster,
   groups,

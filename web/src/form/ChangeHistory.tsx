@@ -1,4 +1,5 @@
-// Who changed these settings, and the way back: an earlier state is put into the forms, and saved like any other change.
+// The change history of the settings. Undo loads an earlier state into the forms, to be saved like any other
+// change.
 import { Button } from '@mantine/core'
 import IconArrowBackUp from '@tabler/icons-react/icons/IconArrowBackUp'
 import { useQueries } from '@tanstack/react-query'
@@ -25,7 +26,7 @@ export function ChangeHistory({ draft }: { draft: Draft }) {
     queries: filters.map((filter) => ({
       queryKey: ['past', 'changes', filter, draft.original],
       queryFn: () => rpc(Past.method.events, { text: `${filter} ${CHANGE_FILTER}`, limit: MAX_ENTRIES }),
-      refetchInterval: REFETCH_INTERVAL_MS, // the manager hears of a change a moment after it was saved
+      refetchInterval: REFETCH_INTERVAL_MS, // The manager learns of a change shortly after it is saved.
     })),
     combine: (responses) => takeNewest(responses.flatMap(({ data }) => data?.events ?? [])),
   }).filter((entry) => group || ['Cluster', 'Fencing'].includes(entry.event?.regarding?.kind ?? ''))

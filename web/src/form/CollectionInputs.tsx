@@ -18,7 +18,7 @@ import { joinCommand, splitCommand } from './manifests'
 import { type InputProps, ScalarInput, useInputProps } from './ScalarInput'
 import { getFields } from './schema'
 
-/** Several values. A command is typed as in a shell; a message has a line of its own. */
+/** Render a list field. A command is entered as in a shell, and each message gets its own row. */
 export function ListInput({ field, path, data = [], onChange }: InputProps) {
   const inputProps = useInputProps({ field, path })
   const { getSuggestions, faults } = useForm()
@@ -83,7 +83,7 @@ function MessageListInput({ field, path, data, onChange }: InputProps) {
     <fieldset className={classes.part}>
       <legend>{getLabel(field.name)}</legend>
       {data.map((item: object, index: number) => (
-        // biome-ignore lint/suspicious/noArrayIndexKey: the place in the list is all that tells them apart
+        // biome-ignore lint/suspicious/noArrayIndexKey: the items have no identity other than their index
         <div className={classes.line} key={index}>
           {itemFields.map((itemField) => (
             <ScalarInput
@@ -118,7 +118,7 @@ function MessageListInput({ field, path, data, onChange }: InputProps) {
   )
 }
 
-/** Names and values: environment variables, options. */
+/** Render a map of names to values, such as environment variables or options. */
 export function MapInput({ field, path, data = {}, onChange }: InputProps) {
   const { t } = useI18n()
   const inputProps = useInputProps({ field, path })
@@ -167,7 +167,7 @@ export function MapInput({ field, path, data = {}, onChange }: InputProps) {
   )
 }
 
-/** One value for all nodes, or one for each. */
+/** Render a field that has either one value for all nodes or one value for each node. */
 export function PerNodeInput({ field, path, data, onChange }: InputProps) {
   const { t } = useI18n()
   const inputProps = useInputProps({ field, path })

@@ -1,4 +1,4 @@
-// The fields of a message of the schema, whichever it is: nothing here knows a kind.
+// Form fields for any message of the schema. This module has no knowledge of specific kinds.
 import type { DescMessage } from '@bufbuild/protobuf'
 import { Select, Switch } from '@mantine/core'
 import { useState } from 'react'
@@ -13,11 +13,11 @@ import { type Field, getFields, getUnions, isPerNode, type Union } from './schem
 
 interface FieldsProps {
   message: DescMessage
-  /** Where the message stands: spec.failover */
+  /** The path of the message, for example spec.failover. */
   path: string
   data: FieldData
   onChange: (path: string, value: FieldData) => void
-  /** Fields that stand elsewhere on the page. */
+  /** The fields that are shown elsewhere on the page. */
   omit?: readonly string[]
 }
 
@@ -38,8 +38,9 @@ export function Fields({ message, path, data, onChange, omit = [] }: FieldsProps
   const { kind, faults } = useForm()
   const { t } = useI18n()
   const { getLabel } = useFieldLabels()
-  // Decided once: a field that somebody types in stays where it is.
-  const [defaulted] = useState(() => findDefaultedFields(kind === 'Cluster' ? [] : visible, data)) // its profile decides the rest
+  // Computed once, so that a field does not move while the user types in it.
+  // The profile of a Cluster determines its other fields.
+  const [defaulted] = useState(() => findDefaultedFields(kind === 'Cluster' ? [] : visible, data))
   const [advanced, basic] = [
     visible.filter((field) => defaulted.has(field.name)),
     visible.filter((field) => !defaulted.has(field.name)),
@@ -80,7 +81,10 @@ export function Fields({ message, path, data, onChange, omit = [] }: FieldsProps
   )
 }
 
-/** Fields that stand at their default, which is what most people want; none if there would be no others. */
+/**
+ * Return the fields that have their default value, which suits most users. Return none if that applies to all
+ * fields.
+ */
 function findDefaultedFields(fields: readonly Field[], data: FieldData): ReadonlySet<string> {
   const defaulted = fields.filter(
     ({ name, rule, valueType }) =>
@@ -109,7 +113,7 @@ function FieldInput({ field, path, data, onChange }: FieldInputProps) {
   return <NestedMessage field={field} message={field.message} path={path} data={data} onChange={onChange} />
 }
 
-/** A message in a message. One that may be absent has a switch. */
+/** Render a nested message. An optional one has a switch. */
 function NestedMessage({ field, message, path, data, onChange }: FieldInputProps & { message: DescMessage }) {
   const { kind, faults } = useForm()
   const { getLabel, getDescription } = useFieldLabels()
@@ -136,7 +140,7 @@ function NestedMessage({ field, message, path, data, onChange }: FieldInputProps
   )
 }
 
-/** What a new message begins with: the first of what one must choose from. */
+/** Return the initial value of a new message, with the first alternative of each required union selected. */
 export function createInitialValue(message: DescMessage): FieldData {
   const result: FieldData = {}
   for (const union of getUnions(message)) {
@@ -157,7 +161,7 @@ interface UnionInputProps extends FieldsProps {
   selected?: string
 }
 
-/** One of several fields must be given: which one, and then that one. */
+/** Render a required union: a selector for the alternative, followed by the selected field. */
 function UnionInput({ union, message, path, data, onChange, selected }: UnionInputProps) {
   const { t } = useI18n()
   const { kind, faults } = useForm()

@@ -10,7 +10,7 @@ import type { Manifest } from './manifests'
 
 const DEBOUNCE_MS = 400
 
-/** The same settings as text, to be kept in git or applied by hand. */
+/** Show the settings as a manifest, to be kept in Git or applied manually. */
 export function ManifestPreview({ items }: { items: readonly Manifest[] }) {
   const { t, localize } = useI18n()
   const [text, setText] = useState(() => serializeManifests(items))

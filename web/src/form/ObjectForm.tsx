@@ -10,22 +10,22 @@ import { SPECS } from './schema'
 import { findNodesMissing, useSuggestions } from './suggestions'
 import { RESTARTABLE_KINDS, summarizeManifest } from './summary'
 
-/** Kinds whose objects have their names from elsewhere. */
+/** The kinds whose name is not entered in this form. */
 const KINDS_WITH_FIXED_NAME = ['Group', 'Cluster', 'Fencing']
 
 export interface ObjectFormProps {
   draft: Draft
   manifest: Manifest
-  /** Takes the changed object. */
+  /** Called with the changed object. */
   onChange: (next: Manifest) => void
   faults: Faults
-  /** Nodes of the cluster that can run something. */
+  /** The nodes of the cluster that can run groups. */
   members: readonly string[]
   inventories: readonly InventoryResponse[]
   canEditCommands: boolean
 }
 
-/** Every setting of one object, and what they mean together. */
+/** Render all settings of one object, with a summary of their combined effect. */
 export function ObjectForm({
   draft,
   manifest,
@@ -98,7 +98,7 @@ export function ObjectForm({
   )
 }
 
-/** A monitor says how to restart if that is its action, and only then. */
+/** Add or remove `spec.restart`, so that a monitor has it exactly when its action is Restart. */
 function syncRestartSpec(manifest: Manifest, items: readonly Manifest[]): Manifest {
   if (
     manifest.kind !== 'Monitor' ||
@@ -112,6 +112,6 @@ function syncRestartSpec(manifest: Manifest, items: readonly Manifest[]): Manife
 }
 
 function getHiddenFields({ kind, spec }: Manifest): string[] {
-  if (kind === 'Group') return ['mode'] // there is one that works
+  if (kind === 'Group') return ['mode'] // Only one mode works, so there is nothing to choose.
   return kind === 'Monitor' && spec.action !== 'Restart' ? ['restart'] : []
 }

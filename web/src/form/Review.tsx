@@ -1,4 +1,5 @@
-// The end of every form: what would change and what follows, then the yes. Or the command for somebody who may.
+// The last step of every form: it shows the changes and their effects and asks for confirmation. A user
+// without permission gets the equivalent command instead.
 import { Alert, Button, Modal } from '@mantine/core'
 import { notifications } from '@mantine/notifications'
 import { useMutation, useQuery } from '@tanstack/react-query'
@@ -16,7 +17,7 @@ import { useFieldLabels } from './labels'
 import { type Change, diffManifests, diffValues, getManifestKey, type Manifest } from './manifests'
 import classes from './Review.module.css'
 
-/** Faults of the server and where they belong: KIND/NAME -> path -> text. */
+/** Validation errors from the server, indexed as KIND/NAME -> field path -> message. */
 export type Faults = ReadonlyMap<string, ReadonlyMap<string, string>>
 
 export function indexFaults(faults: readonly Fault[]): Faults {
@@ -32,14 +33,17 @@ export function indexFaults(faults: readonly Fault[]): Faults {
 interface ValidationResult {
   objects: readonly Object$[]
   yaml: string
-  /** Why it cannot be stored by this person, through this manager. */
+  /** The reason why this user cannot save the objects through this manager. */
   denied: string
 }
 
-/** Are these settings of the cluster itself? Only an administrator stores them, and a manager is none. */
+/**
+ * Return whether the draft holds cluster-wide settings. Only an administrator can save them, and a manager is
+ * not one.
+ */
 const isClusterSettings = (draft: Draft) => !draft.group && !draft.isNew
 
-/** Asks the manager to read the forms, and the cluster whether it would take them. */
+/** Have the manager parse the forms, then have the cluster validate the result in a dry run. */
 async function validate(draft: Draft): Promise<ValidationResult> {
   const parsed = await rpc(Manifests.method.read, {
     text: serializeManifests(draft.items),
@@ -68,13 +72,13 @@ async function validate(draft: Draft): Promise<ValidationResult> {
   return { ...parsed, denied: '' }
 }
 
-/** Only these are typed: who runs the command changes nothing else. */
+/** Return the YAML of the changed objects only, so that running the command changes nothing else. */
 async function getChangedYaml({ changes }: Draft): Promise<string> {
   const items = changes.flatMap(({ after }) => after ?? [])
   return items.length ? (await rpc(Manifests.method.read, { text: serializeManifests(items) })).yaml : ''
 }
 
-/** What an administrator types on a node in place of this person. */
+/** Build the command that an administrator runs on a node on this user's behalf. */
 function buildApplyCommand(draft: Draft, yaml: string): string {
   const prune = draft.group ? '--prune ' : ''
   const deleted = isClusterSettings(draft) ? draft.changes.filter(({ after }) => !after) : []
@@ -94,10 +98,10 @@ const isDenial = (message: string) => message.endsWith('an administrator writes 
 
 interface ReviewProps {
   draft: Draft
-  /** Node that has the group now; empty: it runs nowhere. */
+  /** The node that currently runs the group, or empty if the group is not running. */
   active: string
   onFaults: (faults: Faults) => void
-  /** After everything is stored. */
+  /** Called after all objects have been saved. */
   onSaved?: () => void
 }
 
@@ -219,7 +223,7 @@ const getGroupNames = ({ items }: Draft) =>
 
 const POLL_INTERVAL_MS = 3000
 
-/** Waits until somebody has typed the command: then the page shows what is stored. */
+/** Poll until an administrator has run the command, so that the page can then show the stored state. */
 function WaitForApply({ draft, onApplied }: { draft: Draft; onApplied: () => void }) {
   const { t } = useI18n()
   const { data } = useQuery({
@@ -242,7 +246,7 @@ function WaitForApply({ draft, onApplied }: { draft: Draft; onApplied: () => voi
 
 const getChangeKey = ({ before, after }: Change) => getManifestKey((after ?? before) as Manifest)
 
-/** In words, what the service will feel. */
+/** Describe the effects of the changes on the service. */
 function EffectList({ effects }: { effects: Effect[] }) {
   const { t } = useI18n()
   const disruptive = effects.filter((effect) => effect.disruptive)
@@ -291,7 +295,7 @@ function ChangeDiff({ change: { before, after } }: { change: Change }) {
   )
 }
 
-/** spec.nodes[0].priority -> Nodes 1 › Priority */
+/** Format a field path for display, for example spec.nodes[0].priority as "Nodes 1 › Priority". */
 function formatPath(path: string, getLabel: (field: string) => string): string {
   return path
     .replace(/^spec\./, '')

@@ -12,7 +12,9 @@ export interface InputProps {
   onChange: (path: string, value: FieldData) => void
 }
 
-/** What stands around every field: its name, what it means, its limits, and what is wrong with it. */
+/**
+ * Return the props that all inputs share: the label, the description with limits, and the validation error.
+ */
 export function useInputProps({ field, path }: Pick<InputProps, 'field' | 'path'>) {
   const { t, localize } = useI18n()
   const { kind, faults, stored } = useForm()
@@ -34,7 +36,7 @@ export function useInputProps({ field, path }: Pick<InputProps, 'field' | 'path'
   }
 }
 
-/** A field with one value. An empty one has its default. */
+/** Render a field with a single value. An empty field takes its default. */
 export function ScalarInput({ field, path, data, onChange }: InputProps) {
   const inputProps = useInputProps({ field, path })
   const { t } = useI18n()

@@ -1,19 +1,19 @@
-// What the fields of one form share.
+// The state that the fields of one form share.
 import { createContext, useContext } from 'react'
 
 export interface FormState {
   readonly kind: string
-  /** Path of a field -> what is wrong there. */
+  /** The validation errors, keyed by field path. */
   readonly faults: ReadonlyMap<string, string>
-  /** What the cluster has that fits into a field: names of nodes, steps, interfaces. */
+  /** Return the values in the cluster that fit a field, such as names of nodes, steps or interfaces. */
   readonly getSuggestions: (path: string) => readonly string[]
-  /** Nodes of the group that lack what the field names. */
+  /** Return the nodes of the group that do not have the item that a field names. */
   readonly findNodesMissing: (path: string, value: string) => readonly string[]
-  /** Nodes that may run the group. */
+  /** The nodes that may run the group. */
   readonly nodes: readonly string[]
-  /** The object is stored: some of its fields never change. */
+  /** True if the object is already stored, so that its immutable fields cannot be edited. */
   readonly stored: boolean
-  /** May the person write what root runs on the nodes? */
+  /** True if the user may edit commands, which run as root on the nodes. */
   readonly canEditCommands: boolean
 }
 
@@ -29,5 +29,5 @@ export const FormContext = createContext<FormState>({
 
 export const useForm = () => useContext(FormContext)
 
-/** Without the places of a list: all items mean the same. */
+/** Remove the list indexes from a path, because all items of a list have the same meaning. */
 export const stripIndexes = (path: string) => path.replace(/\[\d+\]/g, '[]')

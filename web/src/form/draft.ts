@@ -1,4 +1,4 @@
-// What somebody changes on a page before it is saved, beside what the cluster has stored.
+// A draft holds the user's unsaved changes together with the objects that the cluster has stored.
 import { useQuery, useQueryClient } from '@tanstack/react-query'
 import { useCallback, useMemo, useState } from 'react'
 import { ApiError, rpc } from '../api/client'
@@ -14,10 +14,10 @@ interface StoredObjects {
   readonly manifests: readonly Manifest[]
 }
 
-/** Kinds that concern every group. */
+/** The kinds that apply to all groups. */
 const CLUSTER_KINDS = ['Cluster', 'Fencing']
 
-/** A group with all that belongs to it; without a name the settings of the cluster itself. */
+/** Fetch a group and all its objects. If `group` is empty, fetch the cluster-wide settings. */
 export async function fetchStoredObjects(cluster: string, group: string): Promise<StoredObjects> {
   const requests = group ? [{ group }] : CLUSTER_KINDS.map((kind) => ({ kind }))
   const responses = await Promise.all(requests.map((request) => rpc(Resources.method.list, request, cluster)))
@@ -31,21 +31,21 @@ export async function fetchStoredObjects(cluster: string, group: string): Promis
 
 export interface Draft {
   readonly cluster: string
-  /** Empty: the settings of the cluster itself, or `fresh`. */
+  /** Empty for the cluster-wide settings, and if `isNew` is set. */
   readonly group: string
-  /** As stored when the page was opened; undefined: not heard yet. */
+  /** The stored objects at the time the page was opened, or undefined while they are loading. */
   readonly original?: readonly Manifest[]
   readonly items: readonly Manifest[]
   readonly changes: readonly Change[]
   readonly error: string
-  /** Of groups that are not there yet: nothing is compared, and nothing goes. */
+  /** True for groups that do not exist yet. Saving then checks for no conflicts and prunes nothing. */
   readonly isNew?: boolean
   set(items: readonly Manifest[]): void
-  /** One object, under the name that it had. */
+  /** Add or replace one object. `previous` identifies the object if its name has changed. */
   put(item: Manifest, previous?: Manifest): void
   undo?: () => void
   redo?: () => void
-  /** Forget all changes, and read what is stored now. */
+  /** Discard all changes and reload the stored objects. */
   reset(): Promise<void>
 }
 
@@ -55,7 +55,7 @@ export function useDraft(cluster: string, group: string): Draft {
   const stored = useQuery({
     queryKey: key,
     queryFn: () => fetchStoredObjects(cluster, group),
-    staleTime: Number.POSITIVE_INFINITY, // what somebody edits does not change below his hands
+    staleTime: Number.POSITIVE_INFINITY, // The objects must not change while the user edits them.
     gcTime: 0,
   })
   const [{ past, future }, setHistory] = useState<{ past: UndoStack; future: UndoStack }>({
@@ -96,7 +96,7 @@ export function useDraft(cluster: string, group: string): Draft {
 
 type UndoStack = readonly (readonly Manifest[])[]
 
-/** Of new groups, made elsewhere: by questions or from a text. */
+/** Create a draft for new groups that come from the wizard or from a text. */
 export function createNewDraft(
   cluster: string,
   items: readonly Manifest[],
@@ -116,14 +116,17 @@ export function createNewDraft(
   }
 }
 
-/** As one text, which the manager reads like a file. */
+/** Serialize manifests into one text, which the manager parses like a file. */
 export const serializeManifests = (items: readonly Manifest[]) =>
   items.map((item) => JSON.stringify(item)).join('\n---\n')
 
-/** Somebody else saved the same group since the page was opened. */
+/** Another user has saved the same group since the page was opened. */
 export class EditConflictError extends Error {}
 
-/** Store them all, or nothing, unless somebody else has changed any of them meanwhile. Raises `Overtaken`, `Refused`. */
+/**
+ * Save all objects or none. Throw `EditConflictError` if another user has changed any of them, and `ApiError`
+ * if a call fails.
+ */
 export async function saveDraft(draft: Draft, objects: readonly Object$[]): Promise<ApplyResponse> {
   if (draft.isNew) return rpc(Resources.method.apply, { objects: [...objects] }, draft.cluster)
   for (let attempt = 1; ; attempt++) {
@@ -144,13 +147,16 @@ export async function saveDraft(draft: Draft, objects: readonly Object$[]): Prom
           )
       return response
     } catch (error) {
-      // The version of an object grows with its state too: then it is no change of anybody's.
+      // Status updates also increase an object's version, so a conflict need not mean that a user changed it.
       if (!(error instanceof ApiError && error.code === 'conflict') || attempt === MAX_ATTEMPTS) throw error
     }
   }
 }
 
-/** The same object, to be stored only while the known version of it is the present one. */
+/**
+ * Return the object with the stored resource version, so that the write succeeds only while that version is
+ * current.
+ */
 function withResourceVersion(object: Object$, stored: readonly Object$[]): Object$ {
   const existing = stored.find(
     ({ kind }) =>

@@ -1,8 +1,11 @@
-// What follows at once when changes are stored. Pure.
+// Pure functions for the immediate effects of saving changes.
 import { type Change, diffValues, getManifestKey, type Manifest } from './manifests'
 import { getFields, SPECS } from './schema'
 
-/** Does a change of this setting end what runs, so that it starts anew? The schema says it, and the drivers do it. */
+/**
+ * Return whether changing this field restarts the resource. The schema declares this, and the drivers
+ * implement it.
+ */
 function requiresRestart(kind: string, name: string): boolean {
   const message = SPECS.get(kind)
   return (
@@ -11,7 +14,7 @@ function requiresRestart(kind: string, name: string): boolean {
 }
 
 export interface Effect {
-  /** Its text is `effect.WHAT`. */
+  /** Selects the text `effect.KIND`. */
   readonly kind:
     | 'starts'
     | 'stops'
@@ -26,15 +29,18 @@ export interface Effect {
     | 'fenced'
     | 'unfenced'
   readonly name: string
-  /** The node that it leaves. */
+  /** The node that the group leaves. */
   readonly node?: string
-  /** Clients notice it. */
+  /** True if clients notice the effect. */
   readonly disruptive: boolean
 }
 
 const isStep = (manifest: Manifest) => manifest.kind !== 'Group' && manifest.kind !== 'Monitor'
 
-/** `active`: the node that has the group; empty: it runs nowhere, and nothing can stop. */
+/**
+ * Return the effects of the changes. `active` is the node that runs the group. If it is empty, nothing is
+ * running that could stop.
+ */
 export function getEffects(changes: readonly Change[], active: string): Effect[] {
   return changes.flatMap((change) => getChangeEffects(change, active))
 }
@@ -69,7 +75,7 @@ function getChangeEffects({ before, after }: Change, active: string): Effect[] {
   return [{ kind: orderOnly ? 'order' : 'settings', name, disruptive: false }]
 }
 
-/** Steps that start after this one, whether directly or not. */
+/** Return the steps that start after the given step, directly or transitively. */
 export function findDependents(name: string, items: readonly Manifest[]): string[] {
   const dependents = new Set<string>()
   const visit = (dependency: string) => {
@@ -83,12 +89,12 @@ export function findDependents(name: string, items: readonly Manifest[]): string
   return [...dependents]
 }
 
-/** Would an arrow between them close a circle? */
+/** Return whether a dependency between the two steps would create a cycle. */
 export function wouldCreateCycle(from: string, to: string, items: readonly Manifest[]): boolean {
   return from === to || findDependents(to, items).includes(from)
 }
 
-/** Without the step; who waited for it waits for what it waited for. */
+/** Remove a step. Its dependents inherit its dependencies. */
 export function removeStep(name: string, items: readonly Manifest[]): Manifest[] {
   const removed = items.find((item) => isStep(item) && item.metadata.name === name)
   if (!removed) return [...items]
@@ -107,7 +113,7 @@ export function withAfter(step: Manifest, after: readonly string[]): Manifest {
   return { ...step, spec: after.length ? { ...spec, after } : spec }
 }
 
-/** With the changed step in place of the earlier one; arrows follow a new name. */
+/** Replace a step with its edited version, and update the dependencies on it if it was renamed. */
 export function replaceStep(previous: Manifest, next: Manifest, items: readonly Manifest[]): Manifest[] {
   const [oldName, name] = [previous.metadata.name, next.metadata.name]
   return items.map((item) => {

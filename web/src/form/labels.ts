@@ -1,4 +1,4 @@
-// Names and meanings of fields, in the language of the reader. English comes from the schema.
+// Labels and descriptions of fields in the user's language. The English texts come from the schema.
 
 import meanings from 'virtual:meanings'
 import { useMemo } from 'react'
@@ -14,10 +14,10 @@ const KOREAN: {
 
 const ACRONYMS = new Set(['cpu', 'http', 'ip', 'rtt', 'tcp', 'ttl', 'url'])
 
-/** Choices that are called so elsewhere, like the schedulers of ipvsadm. */
+/** Matches choices that keep their external spelling, such as the schedulers of ipvsadm. */
 const VERBATIM_CHOICE = /^[a-z]+$/
 
-/** stopTimeout -> Stop timeout */
+/** Convert a field name to a label: stopTimeout becomes "Stop timeout". */
 export function humanize(name: string): string {
   if (ACRONYMS.has(name)) return name.toUpperCase()
   const words = name
@@ -34,7 +34,7 @@ export function useFieldLabels() {
       getLabel: (field: string) => (isKorean && KOREAN.names[field]) || humanize(field),
       getChoiceLabel: (value: string) =>
         (isKorean && KOREAN.choices[value]) || (VERBATIM_CHOICE.test(value) ? value : humanize(value)),
-      /** Empty: the name says it all. */
+      /** Return the description of a field, or an empty string if its label is sufficient. */
       getDescription(kind: string, path: string): string {
         const text =
           meanings[`${kind} ${stripIndexes(path)}`] ?? meanings[`${kind} ${stripIndexes(path)}[]`] ?? ''

@@ -1,6 +1,6 @@
-// Manifests as plain data, spelled as users write them. Pure.
+// Pure functions for manifests as plain data, spelled as users write them.
 
-// biome-ignore lint/suspicious/noExplicitAny: what a field holds is known to the schema alone
+// biome-ignore lint/suspicious/noExplicitAny: only the schema knows the type of a field
 export type FieldData = any
 
 export interface Manifest {
@@ -25,7 +25,7 @@ export function createManifest(
 
 export const getManifestKey = ({ kind, metadata }: Manifest) => `${kind}/${metadata.name}`
 
-/** The word, or the word with the first number that makes it new. */
+/** Return `base` if it is unused, or else `base` with the lowest numeric suffix that makes it unique. */
 export function findUnusedName(base: string, items: readonly Manifest[]): string {
   const taken = new Set(items.map((item) => item.metadata.name))
   for (let number = 1; ; number++) {
@@ -34,7 +34,7 @@ export function findUnusedName(base: string, items: readonly Manifest[]): string
   }
 }
 
-/** `spec.nodes[1].name` -> spec, nodes, 1, name. */
+/** Split a path into segments: `spec.nodes[1].name` becomes spec, nodes, 1, name. */
 function parsePath(path: string): (string | number)[] {
   return [...path.matchAll(/\[(\d+)\]|[^.[\]]+/g)].map(([part, index]) => (index ? Number(index) : part))
 }
@@ -43,7 +43,7 @@ export function getValueAt(data: FieldData, path: string): FieldData {
   return parsePath(path).reduce((current, part) => current?.[part], data)
 }
 
-/** A copy with another value there; `undefined` takes the field out. */
+/** Return a copy of `data` with `value` at `path`. The value `undefined` removes the field. */
 export function withValue<T>(data: T, path: string, value: FieldData): T {
   const update = (current: FieldData, [first, ...rest]: (string | number)[]): FieldData => {
     if (first === undefined) return value
@@ -68,7 +68,7 @@ export interface Difference {
   readonly after?: string
 }
 
-/** Each value that differs, by its path. */
+/** Return each value that differs, with its path. */
 export function diffValues(before: FieldData, after: FieldData, path = ''): Difference[] {
   if (isContainer(before) || isContainer(after)) {
     const names = new Set([...Object.keys(before ?? {}), ...Object.keys(after ?? {})])
@@ -81,7 +81,10 @@ export function diffValues(before: FieldData, after: FieldData, path = ''): Diff
   return oldText === newText ? [] : [{ path, before: oldText, after: newText }]
 }
 
-/** Lists of plain values are compared as a whole: a command is read as one line. */
+/**
+ * Return whether to compare the value item by item. A list of scalars is compared as a whole, because a
+ * command is read as one line.
+ */
 function isContainer(data: FieldData): boolean {
   if (Array.isArray(data)) return data.some((item) => typeof item === 'object')
   return typeof data === 'object' && data !== null
@@ -97,7 +100,7 @@ export interface Change {
   readonly after?: Manifest
 }
 
-/** Which objects differ: new ones, gone ones, and others. */
+/** Return the objects that were added, changed or removed. */
 export function diffManifests(before: readonly Manifest[], after: readonly Manifest[]): Change[] {
   const remaining = new Map(before.map((item) => [getManifestKey(item), item]))
   const changes: Change[] = []
@@ -109,7 +112,7 @@ export function diffManifests(before: readonly Manifest[], after: readonly Manif
   return [...changes, ...[...remaining.values()].map((item) => ({ before: item }))]
 }
 
-/** As a shell splits it, without variables and the like: quotes and backslashes keep words together. */
+/** Split a command as a shell does, honoring quotes and backslashes but performing no expansion. */
 export function splitCommand(text: string): string[] {
   const words: string[] = []
   let word: string | undefined

@@ -1,10 +1,13 @@
-// The way back from a change that an event tells of. Pure.
+// A pure function that reverts the change recorded in an event.
 import type { Event } from '../generated/hasys/v1/objects_pb'
 import { removeStep } from './effects'
 import { getManifestKey, type Manifest } from './manifests'
 import { STEP_KINDS } from './schema'
 
-/** The forms with that object as it was before the change; undefined: that is not known, or they are so already. */
+/**
+ * Return the manifests with the object restored to its state before the change. Return undefined if that
+ * state is unknown or already in place.
+ */
 export function revertChange(items: readonly Manifest[], event: Event): Manifest[] | undefined {
   const key = `${event.regarding?.kind}/${event.regarding?.name}`
   const current = items.find((item) => getManifestKey(item) === key)

@@ -1,4 +1,4 @@
-// The fields of a manifest with their rules, from the descriptors of the schema. Pure.
+// Pure functions that read the fields of a manifest and their rules from the schema descriptors.
 import { type DescField, type DescMessage, getOption, ScalarType } from '@bufbuild/protobuf'
 import { ObjectSchema } from '../generated/hasys/v1/objects_pb'
 import { type Rule, rule, shorthand, union } from '../generated/hasys/v1/rules_pb'
@@ -7,7 +7,7 @@ import { toKindName } from '../state/objects'
 export type ValueType = 'text' | 'number' | 'truth' | 'choice' | 'duration' | 'message'
 
 export interface Field {
-  /** As manifests spell it. */
+  /** The name as manifests spell it. */
   readonly name: string
   readonly valueType: ValueType
   readonly cardinality: 'one' | 'list' | 'map'
@@ -16,7 +16,7 @@ export interface Field {
   readonly rule: Rule
 }
 
-/** Fields of which one at most is given. */
+/** A set of fields of which at most one may be set. */
 export interface Union {
   readonly names: readonly string[]
   readonly required: boolean
@@ -65,12 +65,12 @@ export function getUnions(message: DescMessage): readonly Union[] {
   }))
 }
 
-/** May it be written as a plain value, or as a mapping from node to value? */
+/** Return whether the message can be written either as a scalar or as a map from node to value. */
 export function isPerNode(message: DescMessage): boolean {
   return getOption(message, shorthand).scalar !== ''
 }
 
-/** The spec of each kind. */
+/** The spec message of each kind. */
 export const SPECS: ReadonlyMap<string, DescMessage> = new Map(
   ObjectSchema.fields.flatMap((field): [string, DescMessage][] => {
     const spec = field.message?.fields.find((candidate) => candidate.name === 'spec')?.message
@@ -78,7 +78,7 @@ export const SPECS: ReadonlyMap<string, DescMessage> = new Map(
   }),
 )
 
-/** What a group runs, in the order in which people look for it. */
+/** The kinds of resources that a group runs, in the order in which users look for them. */
 export const STEP_KINDS = [
   'VirtualIP',
   'SharedDisk',

@@ -1,4 +1,4 @@
-// What the nodes of a group really have, offered where a field asks for it.
+// Suggestions for form fields, taken from the inventories of the group's nodes.
 import { useQueries } from '@tanstack/react-query'
 import { useMemo } from 'react'
 import { rpc } from '../api/client'
@@ -7,7 +7,7 @@ import { stripIndexes } from './context'
 import type { Manifest } from './manifests'
 
 const INVENTORY_STALE_MS = 60_000
-/** Of Debian's fence-agents: those that most people need. */
+/** The most commonly needed agents of Debian's fence-agents package. */
 const FENCE_AGENTS = [
   'fence_ipmilan',
   'fence_redfish',
@@ -18,7 +18,10 @@ const FENCE_AGENTS = [
   'fence_vmware_rest',
 ]
 
-/** Of those nodes that answer. An editor is told of interfaces alone, and chooses the rest from what his group has. */
+/**
+ * Return the inventories of the nodes that respond. An editor receives only the interfaces, and picks other
+ * values from those that the group already uses.
+ */
 export function useInventories(cluster: string, nodes: readonly string[]): readonly InventoryResponse[] {
   return useQueries({
     queries: nodes.map((node) => ({
@@ -36,7 +39,7 @@ const combineInventories = (results: { data?: InventoryResponse }[]) =>
 
 type SuggestionSource = (path: string) => readonly string[]
 
-/** `own`: the object whose fields they are. */
+/** Return a function that suggests values for the fields of `edited`. */
 export function useSuggestions(
   edited: Manifest | undefined,
   items: readonly Manifest[],
@@ -90,7 +93,10 @@ function createSuggestionSource(
 
 type InventorySelector = (inventory: InventoryResponse) => readonly string[]
 
-/** What a machine must have for this field; undefined: the field names nothing of a machine. */
+/**
+ * Return a selector for the inventory items that a field refers to, or undefined if the field refers to
+ * nothing on a machine.
+ */
 function getInventorySelector(kind: string, path: string): InventorySelector | undefined {
   if (/^spec\.(interface|traffic\.interface|network\.interfaces)/.test(path))
     return (inventory) => inventory.interfaces.map(({ name }) => name).filter((name) => name !== 'lo')
@@ -103,7 +109,7 @@ function getInventorySelector(kind: string, path: string): InventorySelector | u
   return undefined
 }
 
-/** Nodes that may run the group and lack what the field names. */
+/** Return the nodes that may run the group but do not have the item that the field names. */
 export function findNodesMissing(
   kind: string,
   path: string,
@@ -113,11 +119,15 @@ export function findNodesMissing(
 ): string[] {
   const selector = getInventorySelector(kind, stripIndexes(path))
   if (!selector || !value || /^\d+$/.test(value)) return []
-  const template = value.replace(/@.*(?=\.\w+$)/, '@') // postgresql@15-main.service is made from postgresql@.service
-  return inventories
-    .filter(({ node }) => nodes.includes(node))
-    .filter((inventory) => inventory.users.length > 0 || selector(inventory).length > 0) // else it does not tell this person
-    .filter((inventory) => !selector(inventory).some((name) => name === value || name === template))
-    .map(({ node }) => node)
-    .sort()
+  // postgresql@15-main.service is an instance of postgresql@.service.
+  const template = value.replace(/@.*(?=\.\w+$)/, '@')
+  return (
+    inventories
+      .filter(({ node }) => nodes.includes(node))
+      // Skip inventories that are hidden from this user.
+      .filter((inventory) => inventory.users.length > 0 || selector(inventory).length > 0)
+      .filter((inventory) => !selector(inventory).some((name) => name === value || name === template))
+      .map(({ node }) => node)
+      .sort()
+  )
 }

@@ -1,11 +1,12 @@
-// What settings mean, as somebody would say it: "if web-app dies, it is restarted up to 3 times; then the group moves".
+// Plain-language summaries of settings, such as "if web-app dies, it is restarted up to 3 times; then the
+// group moves".
 import type { TFunction } from 'i18next'
 import type { FieldData, Manifest } from './manifests'
 
-/** Kinds that are restarted in place. */
+/** The kinds that are restarted in place. */
 export const RESTARTABLE_KINDS = ['Application', 'Database', 'SystemdUnit', 'PostgreSQL']
 
-/** One sentence for each thing that can happen. */
+/** Return one sentence for each situation that the settings cover. */
 export function summarizeManifest(manifest: Manifest, t: TFunction): string[] {
   if (manifest.kind === 'Group') return summarizeGroup(manifest.spec, t)
   if (manifest.kind === 'Monitor') return [summarizeMonitor(manifest, t)]

@@ -1,16 +1,16 @@
-// From a few answers to a protected service. Pure.
+// Pure functions that turn the answers of the wizard into the manifests of a protected service.
 import { createManifest, type Manifest, splitCommand } from './manifests'
 
 export interface WizardAnswers {
   name: string
-  /** The preferred one first. */
+  /** The nodes, with the preferred one first. */
   nodes: readonly string[]
-  /** With its prefix: 192.0.2.100/24; empty: none. */
+  /** The address with its prefix length, such as 192.0.2.100/24, or empty for none. */
   address: string
   serviceType: 'unit' | 'program' | 'database'
   unit: string
   command: string
-  /** A disk that all nodes reach; empty: none. */
+  /** A disk that all nodes can access, or empty for none. */
   device: string
   mountPoint: string
   checkType: 'none' | 'http' | 'tcp'
@@ -32,7 +32,10 @@ export const DEFAULT_ANSWERS: WizardAnswers = {
   port: 80,
 }
 
-/** The address and the disk come first: a server that starts after them finds both, and lets go of them in order. */
+/**
+ * Build the manifests. The server starts after the address and the disk, so that both are available to it and
+ * are released gracefully after it stops.
+ */
 export function buildManifests(answers: WizardAnswers): Manifest[] {
   const { name } = answers
   const nodes = answers.nodes.map((node, index) => ({ name: node, priority: Math.max(0, 100 - 50 * index) }))
@@ -57,10 +60,10 @@ export function buildManifests(answers: WizardAnswers): Manifest[] {
   return manifests
 }
 
-/** nginx -> nginx.service */
+/** Add the default suffix to a unit name: nginx becomes nginx.service. */
 const toFullUnitName = (unit: string) => (!unit || unit.includes('.') ? unit : `${unit}.service`)
 
-/** Which product wrote these settings? */
+/** Detect which product a configuration file belongs to. */
 export function detectProduct(text: string): 'keepalived' | 'hasys-v5' {
   return /^\s*(vrrp_|global_defs|virtual_server|include)/m.test(text) ? 'keepalived' : 'hasys-v5'
 }

@@ -1,4 +1,4 @@
-// Sentences about a group that several pages say.
+// Sentences about a group's ability to fail over, shared by several pages.
 import { useMemo } from 'react'
 import type { GroupView } from '../generated/hasys/v1/api_pb'
 import { useI18n } from './format'
@@ -8,7 +8,7 @@ export function useFailoverText() {
   return useMemo(() => {
     const { t, localize, duration } = i18n
     return {
-      /** Why the loss of its node would not be survived. */
+      /** Explain why the group would not survive the loss of its node. */
       describeRisk(view: GroupView): string {
         if (view.heldBy) return t('failover.noMajority')
         if (view.stopped) return localize(view.reason) || t('failover.stopped')
@@ -16,7 +16,7 @@ export function useFailoverText() {
         if (view.failoverMode === 'Manual') return t('failover.manual')
         return localize(view.alone || view.reason) || t('failover.alone')
       },
-      /** Who would take over, and within what time. */
+      /** Describe which nodes would take over, and within what time. */
       describeFailover(view: GroupView): string {
         const standbys = Object.entries(view.nodes)
           .filter(([node, role]) => role === 'Standby' && node !== view.active)

@@ -1,4 +1,4 @@
-// Everything that writes for people takes its words, times and figures from here.
+// Translation and formatting of texts, times and numbers. All user-facing output goes through this module.
 import type { Duration, Timestamp } from '@bufbuild/protobuf/wkt'
 import { durationMs, timestampMs } from '@bufbuild/protobuf/wkt'
 import { useMemo } from 'react'
@@ -21,7 +21,10 @@ function toMilliseconds(value: TimeValue): number {
 
 const formatters = new Map<string, ReturnType<typeof createFormatter>>()
 
-/** Made once for a language and a time zone: that takes longer than to write a hundred times. */
+/**
+ * Return the formatter for a language and time zone. Formatters are cached because creating one takes longer
+ * than formatting a hundred values.
+ */
 export function getFormatter(language: string, timeZone: string | undefined) {
   const key = `${language} ${timeZone}`
   const formatter = formatters.get(key) ?? createFormatter(language, timeZone)
@@ -44,7 +47,7 @@ function createFormatter(language: string, timeZone: string | undefined) {
     numberFormats[digits]?.format(value) ?? String(value)
   const formatUnit = (value: number, name: keyof typeof units) => `${formatNumber(value, 1)}${units[name]}`
   return {
-    /** As briefly as it can be said without a doubt. */
+    /** Format a time in the shortest form that is unambiguous. */
     time(value: TimeValue, now = Date.now()): string {
       const time = toMilliseconds(value)
       if (!time) return ''
@@ -52,7 +55,7 @@ function createFormatter(language: string, timeZone: string | undefined) {
       return Math.abs(now - time) < 300 * DAY ? dayFormat.format(time) : dateFormat.format(time)
     },
     fullTime: (value: TimeValue): string => (value ? fullFormat.format(toMilliseconds(value)) : ''),
-    /** 350 ms, 1.4 s, 5 min, 3 days. */
+    /** Format a duration, for example as 350 ms, 1.4 s, 5 min or 3 days. */
     duration(value: Duration | number | undefined): string {
       if (value === undefined) return ''
       const ms = typeof value === 'number' ? value : durationMs(value)
@@ -72,7 +75,7 @@ function createFormatter(language: string, timeZone: string | undefined) {
   }
 }
 
-/** `t` for the page's own texts, `said` for those of servers, and how times and figures are written. */
+/** Return `t` for UI texts, `localize` for server messages, and the formatters for times and numbers. */
 export function useI18n() {
   const { t, i18n } = useTranslation()
   const timeZone = useVisitor().preferences?.timeZone || undefined

@@ -1,4 +1,5 @@
-// The words of the page. One file per page and language: texts/en/overview.json is "overview.…".
+// The UI texts. There is one file for each page and language: i18n/en/overview.json holds the keys
+// "overview.…".
 import i18next from 'i18next'
 import { initReactI18next } from 'react-i18next'
 import { loadKoreanCatalog } from './serverMessages'
@@ -20,7 +21,10 @@ async function loadLanguage(language: Language): Promise<void> {
   if (korean) loadKoreanCatalog(korean.default)
 }
 
-/** The language that was chosen in this browser, or that it speaks: public/first.js has found out. */
+/**
+ * Return the language selected in this browser, or else the browser's default. public/first.js has already
+ * determined it.
+ */
 export function getPreferredLanguage(): Language {
   return document.documentElement.lang === 'ko' ? 'ko' : 'en'
 }
@@ -36,7 +40,7 @@ export async function initI18n(): Promise<void> {
   await i18next.use(initReactI18next).init({
     resources: {},
     fallbackLng: false,
-    interpolation: { escapeValue: false }, // React does it
+    interpolation: { escapeValue: false }, // React escapes values.
     returnNull: false,
   })
   await setLanguage(getPreferredLanguage())

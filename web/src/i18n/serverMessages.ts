@@ -1,16 +1,19 @@
-// What a server says, in the language of the reader: hasys/cli/language.py for the browser.
-// Servers write English. Korean comes from templates with places for names; what they lack stays English.
+// Translation of server messages into the user's language. This is the browser's equivalent of
+// hasys/cli/language.py. Servers write English. Korean comes from templates with placeholders, and text
+// without a template stays in English.
 
 const PLACEHOLDER = /\{(\w+)\}/g
 const WORD = /(?<![\p{L}\p{N}_])[A-Za-z]+(?![\p{L}\p{N}_])/gu
-/** Places that hold a text of hasys's own, or one such word: translated too. */
+/** Placeholders whose value is itself a message or term of hasys, and is therefore translated too. */
 const NESTED_PLACEHOLDERS = new Set(['cause', 'more', 'state'])
-/** Who did something: one word, or the name of a person for whom a manager asked. */
+/**
+ * The actor of an operation: a single word, or the name of a user on whose behalf a manager made the request.
+ */
 const ACTOR = '(?:\\S+?|\\S[^:;]*? via \\S+?)'
 const USER_INPUT = `(?:'[^'\\n]*'|"[^"\\n]*"|\\S+?)`
-/** Where texts were put together, from the loosest to the closest. */
+/** The separators that join messages, from the lowest precedence to the highest. */
 const SEPARATORS = ['\n', '; ', ': ', ', ']
-/** What follows is what a program printed: it stays as it is. */
+/** The text after this pattern is the output of a program and is not translated. */
 const PROGRAM_OUTPUT = /(?:exit status \d+(?: \([^)]*\))?|killed by (?:signal )?\w+): /
 const MAX_CACHE_SIZE = 2000
 
@@ -125,7 +128,7 @@ export function loadKoreanCatalog(texts: Record<string, string>) {
   koreanCatalog = new MessageCatalog(texts)
 }
 
-/** A text of a server for somebody who reads this language. */
+/** Translate a server message into `language`. */
 export function translateServerMessage(text: string, language: string): string {
   return language === 'ko' && koreanCatalog && text ? koreanCatalog.translate(text) : text
 }

@@ -26,15 +26,18 @@ import { Sidebar } from './Sidebar'
 
 const Search = lazy(() => import('./Search'))
 
-/** What surrounds every page. `newer`: the manager is another one than this page was made for. */
+/**
+ * Render the layout around every page. `managerUpgraded` is true if the manager's version differs from the
+ * one that served this page.
+ */
 export function AppLayout({ managerUpgraded }: { managerUpgraded: boolean }) {
   const { t } = useI18n()
   const [open, { toggle, close }] = useDisclosure()
   const [path] = useLocation()
   const stale = useIsStale()
-  const [wall] = useUrlParam('wall') // a screen that nobody sits at
+  const [wall] = useUrlParam('wall') // Wall mode is for an unattended display.
   useEffect(() => runWhenIdle(prefetchPages), [])
-  // biome-ignore lint/correctness/useExhaustiveDependencies: whoever has chosen wants to see the page
+  // biome-ignore lint/correctness/useExhaustiveDependencies: navigating must close the menu and reveal the page
   useEffect(() => {
     close()
     window.scrollTo(0, 0)

@@ -1,4 +1,4 @@
-// What somebody must know before he believes the page.
+// Warnings that tell the user whether the page can be trusted.
 import { Alert, Button } from '@mantine/core'
 import IconPlugConnectedX from '@tabler/icons-react/icons/IconPlugConnectedX'
 import { Link, useLocation } from 'wouter'
@@ -12,7 +12,7 @@ import { DeliveryWarning } from './DeliveryWarning'
 
 const MAX_NAMED_CLUSTERS = 3
 
-/** In the header: live, or how old the picture is. */
+/** Show in the header whether the data is live, or else how old it is. */
 export function LiveIndicator() {
   const { t } = useI18n()
   const age = useSnapshotAge()
@@ -36,7 +36,7 @@ export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
   const stale = useIsStale()
   const { administrator } = useVisitor()
   const [path] = useLocation()
-  // A page about one cluster speaks of that one alone.
+  // A page about one cluster shows only the warnings for that cluster.
   const pageClusterId = /^\/clusters\/([^/]+)/.exec(path)?.[1]
   const outdated = [...snapshot.clusters.values()].find(
     (cluster) =>

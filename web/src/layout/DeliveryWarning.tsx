@@ -7,7 +7,10 @@ import { useI18n } from '../i18n/format'
 import { SETTINGS_KEY } from '../pages/notifications/useSave'
 import classes from './Banners.module.css'
 
-/** Whoever waits for a message that cannot come must not take the silence for peace. */
+/**
+ * Warn that notifications are not being delivered, so that users do not mistake their absence for a healthy
+ * system.
+ */
 export function DeliveryWarning() {
   const { t } = useI18n()
   const { data } = useQuery({

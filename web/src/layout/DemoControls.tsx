@@ -1,4 +1,5 @@
-// Of the demo: plugs to pull, and what a client of the service sees meanwhile.
+// The controls of the demo: they power machines off and on, and show what a client of the service sees
+// meanwhile.
 import { Button } from '@mantine/core'
 import IconPlug from '@tabler/icons-react/icons/IconPlug'
 import IconPlugX from '@tabler/icons-react/icons/IconPlugX'

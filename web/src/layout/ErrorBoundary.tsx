@@ -5,16 +5,19 @@ import { Door } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
 
 const RELOAD_STORAGE_KEY = 'hasys-loaded-again'
-/** Milliseconds within which a page is not loaded again by itself twice. */
+/** The minimum time between two automatic reloads. */
 const MIN_RELOAD_INTERVAL_MS = 10_000
 
 interface ErrorBoundaryProps {
-  /** Another one: what was wrong belongs to the page that was left. */
+  /** A change of the path resets the error, which belongs to the previous page. */
   path?: string
   children: ReactNode
 }
 
-/** Around what may fail: says so instead of showing nothing. A part that only an older build had is loaded with the new one. */
+/**
+ * Shows an error message instead of a blank page. If a chunk of an older build fails to load, it reloads the
+ * page to get the new build.
+ */
 export class ErrorBoundary extends Component<ErrorBoundaryProps, { broken: boolean; path?: string }> {
   state: { broken: boolean; path?: string } = { broken: false }
 
@@ -28,13 +31,15 @@ export class ErrorBoundary extends Component<ErrorBoundaryProps, { broken: boole
 
   componentDidCatch(error: Error) {
     if (!/import|preload/i.test(error.message)) return
-    if (sessionStorage.inMemory) return // see public/first.js: it would load again and again
+    // Without persistent storage (see public/first.js), the page would reload in a loop.
+    if (sessionStorage.inMemory) return
     if (Date.now() - Number(sessionStorage.getItem(RELOAD_STORAGE_KEY) ?? 0) < MIN_RELOAD_INTERVAL_MS) return
     const reload = () => {
       sessionStorage.setItem(RELOAD_STORAGE_KEY, String(Date.now()))
       location.reload()
     }
-    rpc(Door.method.look, {}).then(reload, () => {}) // while the manager is off the browser would show nothing at all
+    // Reload only if the manager responds. Otherwise the browser would show nothing at all.
+    rpc(Door.method.look, {}).then(reload, () => {})
   }
 
   render() {

@@ -1,4 +1,5 @@
-// Language and theme: kept in this browser, and for the person when there is one.
+// The language and theme toggles. The choice is stored in the browser, and also in the account if a user is
+// logged in.
 import { ActionIcon, Button, useComputedColorScheme, useMantineColorScheme } from '@mantine/core'
 import IconMoon from '@tabler/icons-react/icons/IconMoon'
 import IconSun from '@tabler/icons-react/icons/IconSun'
@@ -8,7 +9,9 @@ import { setLanguage } from '../i18n'
 import { useI18n } from '../i18n/format'
 import { useUpdateVisitor, useVisitor } from '../state/visitor'
 
-/** Keeps a wish with the account, if somebody is in. */
+/**
+ * Return a function that saves preferences to the account. The function does nothing if no user is logged in.
+ */
 function useSavePreferences() {
   const visitor = useVisitor()
   const updateVisitor = useUpdateVisitor()

@@ -1,4 +1,4 @@
-// Ctrl-K: every page, cluster, group, node and address by a few letters.
+// The Ctrl-K search for pages, clusters, groups, nodes and addresses.
 import '@mantine/spotlight/styles.css'
 import { Spotlight, type SpotlightActionData, spotlight } from '@mantine/spotlight'
 import IconHistory from '@tabler/icons-react/icons/IconHistory'

@@ -3,7 +3,7 @@ import IconSearch from '@tabler/icons-react/icons/IconSearch'
 import { useI18n } from '../i18n/format'
 import classes from './SearchButton.module.css'
 
-/** Its window comes with the first use, or before. */
+/** Open the search dialog, and load its code first if necessary. */
 const openSearch = () => import('./Search').then(({ open }) => open())
 
 export function SearchButton() {

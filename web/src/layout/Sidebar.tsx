@@ -10,10 +10,10 @@ import { clusterPath, groupPath } from '../state/url'
 import { useVisitor } from '../state/visitor'
 import classes from './Sidebar.module.css'
 
-/** From so many clusters on their list has a filter. */
+/** With more clusters than this, the list has a filter. */
 const FILTER_THRESHOLD = 12
 
-/** The menu, and every cluster with the groups of the one that is open. */
+/** Render the menu and the list of clusters, with the groups of the open cluster. */
 export function Sidebar() {
   const { t } = useI18n()
   const { administrator } = useVisitor()

@@ -1,7 +1,7 @@
 import '@mantine/notifications/styles.css'
 import { Notifications } from '@mantine/notifications'
 
-/** Where short messages appear. */
+/** Render the container for toast messages. */
 export default function Toasts() {
   return <Notifications position="bottom-right" />
 }

@@ -8,7 +8,7 @@ import { useI18n } from '../i18n/format'
 import { useUpdateVisitor, useVisitor } from '../state/visitor'
 import classes from './Account.module.css'
 
-/** The person's own account: how times are written, the password, and where somebody is logged in. */
+/** Render the user's own account: time zone, password and active sessions. */
 export default function Account() {
   const { name } = useVisitor()
   return (
@@ -147,7 +147,7 @@ function SessionsPanel() {
   )
 }
 
-/** "Firefox, Windows" of the long line that a browser sends. */
+/** Shorten a User-Agent header to a text such as "Firefox, Windows". */
 function describeUserAgent(userAgent: string): string {
   const browser = /(Edg|Firefox|Chrome|Safari)/.exec(userAgent)?.[1]?.replace('Edg', 'Edge')
   const system = /(Windows|Android|iPhone|iPad|Mac OS X|Linux)/.exec(userAgent)?.[1]

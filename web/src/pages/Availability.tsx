@@ -19,10 +19,10 @@ import { parseLocalTime, useTimeZone } from '../state/timeZone'
 import { eventsPath, groupPath, useUrlParam } from '../state/url'
 import classes from './Availability.module.css'
 
-/** Milliseconds before and after an interruption in which its reasons stand. */
+/** The time before and after an interruption that contains the events explaining it. */
 const EVENT_MARGIN_MS = 60_000
 
-/** How much of a month each group served, with every interruption: made to be printed. */
+/** Render a printable report of each group's availability in a month, with every interruption. */
 export default function Availability() {
   const { t, localize, language, fullTime } = useI18n()
   const timeZone = useTimeZone()
@@ -128,7 +128,7 @@ interface GroupRowsProps {
   availability: GroupAvailability
   cluster: string
   month: string
-  /** What is known of the month, in milliseconds. */
+  /** The part of the month for which there is data, in milliseconds. */
   from: number
   until: number
 }
@@ -171,7 +171,7 @@ function GroupRows({ availability, cluster, month, from, until }: GroupRowsProps
   )
 }
 
-/** What happened around an interruption. */
+/** Return the link to the events around an interruption. */
 function getEventsHref(availability: GroupAvailability, interruption: Interruption): string {
   const at = toMilliseconds(interruption.begin)
   return eventsPath(
@@ -181,7 +181,7 @@ function getEventsHref(availability: GroupAvailability, interruption: Interrupti
   )
 }
 
-/** The whole month as a line, with every interruption on it. */
+/** Render the month as a bar with every interruption marked on it. */
 function MonthTimeline({ availability, month, from, until }: Omit<GroupRowsProps, 'cluster'>) {
   const { t, fullTime, duration } = useI18n()
   const zone = useTimeZone()

@@ -91,7 +91,7 @@ export default function ClusterPage({ cluster: id }: { cluster: string }) {
   )
 }
 
-/** For administrators of the manager, also when the cluster is gone for good. */
+/** Let administrators of the manager remove a cluster, even one that no longer exists. */
 function RemoveClusterButton({ cluster }: { cluster: Cluster }) {
   const { t } = useI18n()
   const { administrator } = useVisitor()
@@ -107,7 +107,7 @@ function RemoveClusterButton({ cluster }: { cluster: Cluster }) {
   )
 }
 
-/** Who decides. */
+/** Show the leader of the cluster, or an alert if there is no quorum. */
 function LeaderSummary({ cluster }: { cluster: Cluster }) {
   const { t } = useI18n()
   const view = cluster.view
@@ -119,7 +119,7 @@ function LeaderSummary({ cluster }: { cluster: Cluster }) {
   )
 }
 
-/** For somebody without any right there. */
+/** Render the page for a user who has no role in the cluster. */
 function AccessDenied({ cluster }: { cluster: Cluster }) {
   const { t } = useI18n()
   const { name } = useVisitor()
@@ -180,7 +180,7 @@ const REFETCH_INTERVAL_MS = 3000
 
 function ConsensusPanel({ cluster, unreachable }: { cluster: Cluster; unreachable: boolean }) {
   const { t, localize, duration } = useI18n()
-  const firstGroup = [...cluster.groups.keys()][0] ?? '' // only the cluster's own part counts
+  const firstGroup = [...cluster.groups.keys()][0] ?? '' // Only the cluster part of the response is used.
   const status = useQuery({
     queryKey: ['status', cluster.id],
     queryFn: () => rpc(Status.method.get, { group: firstGroup }, cluster.id),

@@ -16,7 +16,7 @@ import { useCluster } from '../state/liveStore'
 import { clusterPath } from '../state/url'
 import classes from './settings/Settings.module.css'
 
-/** Settings that concern every group: times, and how a lost node is switched off. */
+/** Render the cluster-wide settings: timing, and the fencing of lost nodes. */
 export default function ClusterSettings({ cluster: id }: { cluster: string }) {
   const { t, localize } = useI18n()
   const cluster = useCluster(id)

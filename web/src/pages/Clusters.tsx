@@ -25,7 +25,7 @@ interface Row {
   time: number
 }
 
-/** Who leads each cluster, and whether a majority agrees: what everything else rests on. */
+/** List the clusters with their leader and quorum, on which everything else depends. */
 export default function Clusters() {
   const { t } = useI18n()
   const snapshot = useSnapshot()

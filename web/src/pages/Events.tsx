@@ -23,11 +23,11 @@ import { getManagerTime, useSnapshot } from '../state/liveStore'
 import { useUrlParam } from '../state/url'
 import classes from './Events.module.css'
 
-/** Pixels from the top within which nobody is reading further down. */
+/** Within this distance from the top, the user is assumed not to be reading older events. */
 const SCROLL_THRESHOLD_PX = 120
 const NO_EVENTS: PastEvent[] = []
 
-/** Everything that happened, found by one line; what is new comes in at the top. */
+/** Render the searchable event history. New events appear at the top. */
 export default function Events() {
   const { t, localize } = useI18n()
   const [searchText, setSearchText] = useUrlParam('find')
@@ -57,7 +57,7 @@ export default function Events() {
       query?.queryKey[2] === searchText && query.queryKey[3] === range ? previous : undefined,
     enabled: !pages.isPending,
   })
-  // They are counted over the whole time: not with each event.
+  // The histogram covers the whole range, so it is not refetched for every new event.
   const histogram = useQuery({
     queryKey: ['past', 'bars', searchText, range],
     queryFn: () => rpc(Past.method.events, { ...buildRequest(), counts: true, limit: 1 }),
@@ -138,7 +138,10 @@ export default function Events() {
   )
 }
 
-/** Changes a moment after something has happened anywhere: then the manager has written it down. */
+/**
+ * Return a key that changes shortly after any cluster reports an event. By then the manager has stored the
+ * event.
+ */
 function useLatestEventKey(): string {
   const { clusters } = useSnapshot()
   const last = [...clusters.values()]
@@ -147,7 +150,10 @@ function useLatestEventKey(): string {
   return useDebouncedValue(last, 700)[0]
 }
 
-/** The events to show: new ones at once for somebody at the top, and when he asks for them if he reads further down. */
+/**
+ * Return the events to show. New events appear immediately if the user is at the top of the page, and
+ * otherwise on request.
+ */
 function useBufferedEvents(newest: PastEvent[], older: PastEvent[], searchKey: string, refetch: () => void) {
   const [shown, setShown] = useState({ searchKey, recent: newest })
   const recent = shown.searchKey === searchKey ? shown.recent : NO_EVENTS

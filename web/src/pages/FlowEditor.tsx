@@ -31,7 +31,7 @@ import { getKindIcon, Step, type StepNode } from './flow/Step'
 
 const NODE_TYPES = { step: Step }
 const EDGE_TYPES = { arrow: Arrow }
-/** What a new step is called until somebody names it. */
+/** The default name of a new step of each kind. */
 const DEFAULT_NAMES: Record<string, string> = {
   VirtualIP: 'ip',
   SharedDisk: 'disk',
@@ -49,7 +49,7 @@ const DEFAULT_NAMES: Record<string, string> = {
   Delay: 'wait',
 }
 
-/** What a group runs, and in which order: drawn, and changed in the drawing. */
+/** Render a graphical editor for the steps of a group and their start order. */
 export default function FlowEditor({ cluster: id, group: name }: { cluster: string; group: string }) {
   const { t, localize } = useI18n()
   const cluster = useCluster(id)
@@ -193,9 +193,9 @@ interface CanvasProps {
   draft: Draft
   faults: Faults
   states: ReadonlyMap<string, string>
-  /** How long each step took to start. */
+  /** The start duration of each step. */
   startDurations: ReadonlyMap<string, number>
-  /** The steps for which a start waits longest. */
+  /** The steps that determine how long a start takes. */
   criticalPath: readonly string[]
   onOpen: (name: string) => void
 }
@@ -205,9 +205,9 @@ function Canvas({ draft, faults, states, startDurations, criticalPath, onOpen }:
   const vertical = useMediaQuery('(max-width: 899px)') ?? false
   const steps = getSteps(draft)
   const layout = useFlowLayout(steps, vertical)
-  const [selectedEdge, setSelectedEdge] = useState('') // the one that Delete takes away
+  const [selectedEdge, setSelectedEdge] = useState('') // The Delete key removes this edge.
   const flow = useReactFlow()
-  // biome-ignore lint/correctness/useExhaustiveDependencies: everything is seen again after each arrangement
+  // biome-ignore lint/correctness/useExhaustiveDependencies: the view must be fitted after each new layout
   useEffect(() => {
     const timer = setTimeout(() => flow.fitView({ maxZoom: 1.1, padding: 0.15, duration: 200 }), 50)
     return () => clearTimeout(timer)

@@ -59,7 +59,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
   const permissions = usePermissions(cluster.id, view.name)
   const stored = useGroupObjects(cluster, view, details.version)
   const groupNodes = [...Object.keys(view.nodes), ...Object.keys(view.hindered)]
-  // Without a majority nobody says whose nodes they are.
+  // Without a quorum, the cluster does not report which nodes belong to the group.
   const clusterNodes = [...cluster.nodes.values()]
     .filter((node) => node.role !== 'Witness')
     .map((node) => node.name)
@@ -152,13 +152,13 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
   )
 }
 
-/** What happens to a farm on one node is told of `web@n1`. */
+/** Return whether an event concerns the group. The events of a farm instance name it as `web@n1`. */
 function isAbout(event: Event, group: string): boolean {
   const { kind = '', group: parentGroup = '', name = '' } = event.regarding ?? {}
   return [parentGroup, kind === 'Group' ? name : ''].some((candidate) => candidate.split('@')[0] === group)
 }
 
-/** The state of the group as somebody would read it aloud. */
+/** Describe the state of the group in plain language. */
 function StatusSummary({
   details,
   view,

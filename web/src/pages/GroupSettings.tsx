@@ -19,7 +19,7 @@ import { flowPath, groupPath } from '../state/url'
 import { MonitorSettings } from './settings/MonitorSettings'
 import classes from './settings/Settings.module.css'
 
-/** Settings of a group and of what watches it. What it runs has a page of its own. */
+/** Render the settings of a group and its monitors. Its resources are edited in the flow editor. */
 export default function GroupSettings({ cluster: id, group: name }: { cluster: string; group: string }) {
   const { t, localize } = useI18n()
   const cluster = useCluster(id)

@@ -1,4 +1,4 @@
-// The pages for somebody who is not in yet: login, and a link that opens once.
+// The pages for users who are not logged in: the login form and the target of a one-time link.
 import { Alert, Button, Paper, PasswordInput, TextInput, Title } from '@mantine/core'
 import { type FormEvent, type ReactNode, useCallback, useEffect, useState } from 'react'
 import { BASE_PATH } from '../api/basePath'
@@ -62,7 +62,7 @@ export function SetPassword() {
     },
     [token, updateVisitor],
   )
-  // The link of a demo opens without a password; others refuse that, and stay good.
+  // The link of a demo needs no password. Other links reject this attempt and remain valid.
   useEffect(() => {
     if (token) redeemLink('', '').catch(() => {})
   }, [token, redeemLink])
@@ -117,7 +117,7 @@ interface AuthFormProps {
   submitLabel: string
   hint: string
   ready: boolean
-  /** Another way in. */
+  /** An alternative login method. */
   alternative?: ReactNode
   onSubmit: () => Promise<void>
 }

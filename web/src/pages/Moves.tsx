@@ -12,7 +12,10 @@ import classes from './Moves.module.css'
 
 const FAILURE_REASONS = ['GroupFailed', 'GroupBlocked']
 
-/** When each group went where, why, for how long nobody was served, and where that time went. */
+/**
+ * Render the history of moves: when and why each group moved, how long the outage lasted, and how that time
+ * was spent.
+ */
 export default function Moves() {
   const { t, localize } = useI18n()
   const [filter, setFilter] = useUrlParam('group')
@@ -117,7 +120,7 @@ function MoveRow({ move, onSelect }: { move: Move; onSelect: () => void }) {
   )
 }
 
-/** For how long nobody was served, against what is promised for a failover now. */
+/** Show the duration of the outage, compared with the current failover bound. */
 function OutageCell({ move }: { move: Move }) {
   const { t, duration } = useI18n()
   const view = useSnapshot().clusters.get(move.cluster)?.groups.get(move.group)?.view

@@ -7,7 +7,9 @@ import { ImportForm } from './new/ImportForm'
 import { ModuleForm } from './new/ModuleForm'
 import { Wizard } from './new/Wizard'
 
-/** From an empty cluster to a protected service: by a few questions, by a module, or from the settings of another product. */
+/**
+ * Create a protected service with the wizard, from a module, or from the configuration of another product.
+ */
 export default function NewService() {
   const { t } = useI18n()
   const { clusters } = useSnapshot()

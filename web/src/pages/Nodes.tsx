@@ -42,7 +42,7 @@ function buildRows(snapshot: Snapshot): Row[] {
   )
 }
 
-/** Every node of every cluster, witnesses included. */
+/** List the nodes of all clusters, including witnesses. */
 export default function Nodes() {
   const { t } = useI18n()
   const snapshot = useSnapshot()

@@ -10,7 +10,10 @@ import { Rules } from './notifications/Rules'
 import { Silences } from './notifications/Silences'
 import { SETTINGS_KEY } from './notifications/useSave'
 
-/** Who is told of what. Silences are for everybody who operates a group, the rest for administrators. */
+/**
+ * Render the notification settings. Silences are available to all operators of a group, and the rest only to
+ * administrators.
+ */
 export default function Notifications() {
   const { t } = useI18n()
   const { administrator } = useVisitor()

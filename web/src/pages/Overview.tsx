@@ -19,7 +19,10 @@ import { useSnapshot } from '../state/liveStore'
 import { groupPath, nodePath, useUrlParam } from '../state/url'
 import { useVisitor } from '../state/visitor'
 
-/** Is everything well, and would the next failure be survived? One line per group, worst first. */
+/**
+ * Show whether each group is healthy and would survive the next failure. There is one row for each group,
+ * worst first.
+ */
 export default function Overview() {
   const { t } = useI18n()
   const snapshot = useSnapshot()
@@ -84,7 +87,7 @@ export default function Overview() {
   )
 }
 
-/** What to do next where there is nothing to see. `rows`: groups that there are, whatever the filter. */
+/** Suggest the next step when the table is empty. `totalRows` is the number of groups before filtering. */
 function EmptyState({ totalRows }: { totalRows: number }) {
   const { t } = useI18n()
   const { administrator } = useVisitor()
@@ -131,10 +134,10 @@ function matchesQuery(row: GroupRow, query: string): boolean {
     .every((term) => text.includes(term))
 }
 
-/** Sentences of the headline: the counters below it have the rest. */
+/** The maximum number of sentences in the headline. The counters below it show the rest. */
 const MAX_HEADLINE_SENTENCES = 2
 
-/** The answer to the one question, as a sentence. */
+/** Summarize the health of all groups in a headline. */
 function Headline({ counts, loaded }: { counts: Counts; loaded: boolean }) {
   const { t } = useI18n()
   const problems = (['failed', 'alone', 'degraded', 'silent', 'moving'] as const).filter(
@@ -278,7 +281,7 @@ function useColumns(
   }, [hasManyClusters, hasBusinessGroups, narrow, t, time, failoverText])
 }
 
-/** Who takes care of what is wrong. */
+/** Show which user has acknowledged the problem. */
 function AcknowledgedIcon({ acknowledgement }: { acknowledgement?: Acknowledgement }) {
   const { t } = useI18n()
   const text = t('acknowledge.by', { name: acknowledgement?.person })
@@ -289,7 +292,7 @@ function AcknowledgedIcon({ acknowledgement }: { acknowledgement?: Acknowledgeme
   )
 }
 
-/** Would the loss of its node be survived? */
+/** Show whether the group would survive the loss of its node. */
 function FailoverOutlook({ row, text }: { row: GroupRow; text: string }) {
   const { t } = useI18n()
   if (row.condition === 'silent') return <span className="quiet">{t('overview.unknown')}</span>

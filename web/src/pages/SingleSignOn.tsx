@@ -1,4 +1,4 @@
-// By the company's own login: the browser goes there, and comes back with a code.
+// Single sign-on: the browser is redirected to the identity provider and returns with an authorization code.
 import { Alert, Button, Center, Loader } from '@mantine/core'
 import { useMutation } from '@tanstack/react-query'
 import { useEffect } from 'react'
@@ -36,7 +36,10 @@ export function SingleSignOnButton({ title }: { title: string }) {
 
 let pendingLogin: ReturnType<typeof exchangeCode> | undefined
 
-/** The code is worth one login: asked for once, however often the page is drawn. */
+/**
+ * Exchange the authorization code for a session. The code is valid only once, so the caller shares one call
+ * across all renders.
+ */
 function exchangeCode() {
   const params = new URLSearchParams(location.search)
   const getParam = (name: string) => params.get(name) ?? ''

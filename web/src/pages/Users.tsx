@@ -13,7 +13,9 @@ import { AuditLog } from './users/AuditLog'
 import { AUDIT_LOG_KEY, USERS_KEY } from './users/queryKeys'
 import { UserRow } from './users/UserRow'
 
-/** Who has an account here, what each may do in the clusters, and who changed that. For administrators. */
+/**
+ * Render the accounts, their roles in the clusters, and the audit log. The page is for administrators only.
+ */
 export default function Users() {
   const { t, localize } = useI18n()
   const users = useQuery({

@@ -12,11 +12,11 @@ import { useSnapshot } from '../state/liveStore'
 import { groupPath, useUrlParam } from '../state/url'
 import classes from './Wallboard.module.css'
 
-/** Milliseconds until a wall shows its next groups. */
+/** The time for which wall mode shows each page of groups. */
 const ROTATION_INTERVAL_MS = 15_000
 const TILE = { width: 330, height: 210 }
 
-/** Several groups side by side, as many as one likes; on a wall without controls they take turns. */
+/** Show any number of groups side by side. Wall mode hides the controls and rotates through the groups. */
 export default function Wallboard() {
   const { t } = useI18n()
   const snapshot = useSnapshot()
@@ -87,7 +87,7 @@ function Tiles({ rows }: { rows: GroupRow[] }) {
   )
 }
 
-/** What fits: how it is, where it runs, what would follow, how busy it is, what happened last. */
+/** Summarize a group in a tile: its health, node, failover outlook, load and latest event. */
 function Tile({ row }: { row: GroupRow }) {
   const { t, localize, time } = useI18n()
   const failoverText = useFailoverText()

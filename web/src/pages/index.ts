@@ -1,4 +1,4 @@
-// Every page behind the door: its address, and its place in the menu. See web/README.md.
+// The routes of all pages that require a login, with their menu entries. See web/README.md.
 import IconArrowsExchange from '@tabler/icons-react/icons/IconArrowsExchange'
 import IconBell from '@tabler/icons-react/icons/IconBell'
 import IconCalendarStats from '@tabler/icons-react/icons/IconCalendarStats'
@@ -13,17 +13,17 @@ import { type AnyPage, lazyPage, prefetchedPage } from './lazyPage'
 import OverviewPage from './Overview'
 
 export interface PageRoute {
-  /** Parts with a colon are given to the page as properties: /clusters/:cluster */
+  /** Segments that start with a colon are passed to the page as props, as in /clusters/:cluster. */
   path: string
   page: AnyPage
-  /** Stands in the menu with the text `menu.NAME`. */
+  /** If set, the page appears in the menu with the text `menu.NAME`. */
   menu?: string
   icon?: typeof IconLayoutDashboard
-  /** For administrators of the manager alone. */
+  /** True if only administrators of the manager can open the page. */
   adminOnly?: boolean
 }
 
-/** Those that tell how things are now come at once, or as soon as the first picture is drawn. */
+/** The pages that show the current state are loaded up front, or right after the first render. */
 export const PAGES: PageRoute[] = [
   { path: '/', page: OverviewPage, menu: 'overview', icon: IconLayoutDashboard },
   {
@@ -65,10 +65,10 @@ export const PAGES: PageRoute[] = [
   },
 ]
 
-/** Loads the page of an address, so that it is there when the frame is drawn. */
+/** Load the page for a path, so that it is ready when the layout renders. */
 export async function loadPage(path: string): Promise<void> {
   const matchesPath = (route: PageRoute) => new RegExp(`^${route.path.replace(/:\w+/g, '[^/]+')}$`).test(path)
   await PAGES.find(matchesPath)
     ?.page.load?.()
-    .catch(() => {}) // whoever sees the page is told why
+    .catch(() => {}) // The error is reported when the page renders.
 }

@@ -1,16 +1,16 @@
 import { type ComponentType, lazy, useState } from 'react'
 
-// biome-ignore lint/suspicious/noExplicitAny: each page names the parts of its own address
+// biome-ignore lint/suspicious/noExplicitAny: each page declares its own route parameters
 export type AnyPage = ComponentType<any> & { load?: () => Promise<unknown> }
 type PageImport = () => Promise<{ default: AnyPage }>
 
 const prefetchQueue: (() => Promise<unknown>)[] = []
 
-/** A page whose file comes when somebody opens it. */
+/** Create a page whose code loads when the user opens it. */
 export function lazyPage(load: PageImport): AnyPage {
   let loaded: AnyPage | undefined
   const suspending = lazy(load)
-  // biome-ignore lint/correctness/noComponentHookFactories: once for each page, while the list of pages is made
+  // biome-ignore lint/correctness/noComponentHookFactories: this runs once for each page, when the route list is built
   function LazyPage(props: object) {
     const [Page] = useState(() => loaded ?? suspending)
     return <Page {...props} />
@@ -22,14 +22,18 @@ export function lazyPage(load: PageImport): AnyPage {
   return LazyPage
 }
 
-/** One whose file comes as soon as the first picture is drawn: nobody waits for it, also when the manager is gone by then. */
+/**
+ * Create a page whose code loads right after the first render. It then opens without delay, even if the
+ * manager has become unreachable.
+ */
 export function prefetchedPage(load: PageImport): AnyPage {
   const page = lazyPage(load)
   if (page.load) prefetchQueue.push(page.load)
   return page
 }
 
-/** Loads them all, one after the other. */
+/** Load all prefetched pages, one at a time. */
 export async function prefetchPages() {
-  for (const load of prefetchQueue) await load().catch(() => {}) // whoever opens the page is told why
+  // The error is reported when the user opens the page.
+  for (const load of prefetchQueue) await load().catch(() => {})
 }

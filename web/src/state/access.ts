@@ -1,18 +1,20 @@
-// What people may do in the clusters, in words that fit beside a name. Pure.
+// Pure functions that summarize a user's access to the clusters, briefly enough to fit next to a name.
 import type { Standing } from '../generated/hasys/manager/v1/manager_pb'
 
 export const ROLES = ['Viewer', 'Operator', 'Editor', 'Administrator'] as const
 export type Role = (typeof ROLES)[number]
 
 export interface AccessSummary {
-  /** In all groups; empty: none. */
+  /** The role in all groups, or empty if the user has none. */
   role: string
-  /** More than that, in these groups. */
+  /** The groups in which the user has a higher role, as [group, role] pairs. */
   groups: [string, string][]
   clusters: Standing[]
 }
 
-/** Clusters where somebody may do the same, together: he has one line for them, however many there are. */
+/**
+ * Group the clusters in which a user has identical access, so that they share one row however many there are.
+ */
 export function summarizeAccess(entries: readonly Standing[]): AccessSummary[] {
   const summaries = new Map<string, AccessSummary>()
   for (const entry of entries) {
@@ -25,7 +27,10 @@ export function summarizeAccess(entries: readonly Standing[]): AccessSummary[] {
   return [...summaries.values()]
 }
 
-/** What an administrator of the cluster types on a node. The names are free text: neither YAML nor the shell reads them. */
+/**
+ * Build the command that a cluster administrator runs on a node to grant a role. Names are free text, so they
+ * are quoted against both YAML and the shell.
+ */
 export function buildGrantCommand(
   subject: { person: string } | { directoryGroup: string },
   objectName: string,

@@ -1,4 +1,5 @@
-// What somebody may do with a group or a node as it is now. Pure. The cluster checks rights and conditions again.
+// Pure functions that list the actions available for a group or node in its current state. The cluster checks
+// permissions and preconditions again.
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import type { GroupView, NodeView } from '../generated/hasys/v1/api_pb'
 import { type OperationSpecSchema, OperationSpec_Type as Type } from '../generated/hasys/v1/objects_pb'
@@ -6,26 +7,29 @@ import { type OperationSpecSchema, OperationSpec_Type as Type } from '../generat
 export type OperationInit = MessageInitShape<typeof OperationSpecSchema>
 
 export interface Action {
-  /** Its texts are `action.NAME`, `action.NAMEAsk` and, where there is a danger, `action.NAMEDanger`. */
+  /** Selects the texts `action.NAME`, `action.NAMEAsk` and, for dangerous actions, `action.NAMEDanger`. */
   readonly name: string
   readonly spec: OperationInit
-  /** The group that it is about, where the operation names none. */
+  /** The affected group, if the operation itself names none. */
   readonly targetGroup?: string
-  /** What must be chosen besides; the first one is proposed. Empty word: the cluster chooses, or all. */
+  /**
+   * The field that the user fills in from `choices`. The first choice is the default. An empty string means
+   * that the cluster chooses, or that all are affected.
+   */
   readonly field?: 'node' | 'step' | 'role'
   readonly choices?: readonly string[]
-  /** For administrators of the cluster alone: others get the command to type. */
+  /** True if only cluster administrators may run the action. Other users are shown the equivalent command. */
   readonly adminOnly?: boolean
-  /** It can begin, or end, at a time. */
+  /** Set if the action can be scheduled to start or end at a given time. */
   readonly time?: 'at' | 'until'
-  /** The word to type where a slip of the finger could destroy data. */
+  /** The text that the user must type to confirm an action that could destroy data. */
   readonly confirmationText?: string
 }
 
-/** What most people want when it is offered. */
+/** The actions that most users want when they are available. */
 export const PRIMARY_ACTIONS: readonly string[] = ['start', 'retry', 'resume', 'switchover', 'undrain']
 
-/** The first one is what most people want now. */
+/** Return the actions available for a group, with the most likely one first. */
 export function getGroupActions(view: GroupView): Action[] {
   const group = view.name
   const otherNodes = Object.keys(view.nodes)
@@ -88,7 +92,10 @@ export function getGroupActions(view: GroupView): Action[] {
 
 const DRILL_TIMEOUT_SECONDS = 1800n
 
-/** A farm runs everywhere already: nothing is left to try. */
+/**
+ * Return the drill action, if it applies. A farm already runs on all of its nodes, so it has nothing to
+ * drill.
+ */
 function getDrillActions(
   { name: group, nodes, seats: instances }: GroupView,
   otherNodes: readonly string[],
@@ -101,7 +108,7 @@ function getDrillActions(
     : []
 }
 
-/** What an operation concerns. */
+/** Return the name of the group or node that an action affects. */
 export function getActionSubject({ targetGroup, spec }: Action): string {
   return targetGroup || spec.group || spec.node || ''
 }
@@ -135,7 +142,7 @@ export function getNodeActions(view: NodeView): Action[] {
   return actions
 }
 
-/** What was accepted with one more, or without it and what was asked after it. */
+/** Add `risk` to the accepted risks, or remove it together with all risks accepted after it. */
 export function setRiskAccepted(
   accepted: readonly string[],
   risk: string,
@@ -144,7 +151,7 @@ export function setRiskAccepted(
   return isAccepted ? [...accepted, risk] : accepted.slice(0, accepted.indexOf(risk))
 }
 
-/** The same on the command line. */
+/** Return the command line that is equivalent to an operation. */
 export function toCommandLine(spec: OperationInit): string {
   const { type, group = '', node = '', step = '', role = '', command = [], acceptLoss, acceptMixture } = spec
   const acceptFlags = `${acceptLoss ? ' --accept-loss' : ''}${acceptMixture ? ' --accept-mixture' : ''}`

@@ -1,10 +1,10 @@
-// What stands on the charts beside the figures: moves, outages, and where a group ran. Pure.
+// Pure functions for chart annotations: moves, outages, and the nodes on which a group ran.
 import { durationMs, timestampMs } from '@bufbuild/protobuf/wkt'
 import type { CourseResponse, Interruption, Move } from '../generated/hasys/manager/v1/manager_pb'
 import type { Condition } from './health'
 import { eventsPath } from './url'
 
-/** Milliseconds since 1970, here and below. */
+/** All times in this file are milliseconds since the Unix epoch. */
 export interface TimeSpan {
   readonly from: number
   readonly until: number
@@ -14,13 +14,13 @@ export interface Outage extends TimeSpan {
   readonly condition: Condition
 }
 
-/** Something that a click leads to. */
+/** A clickable marker on a chart. */
 export interface ChartMarker {
   readonly at: number
   readonly condition: Condition
-  /** A text of `moves`, or `outage`. */
+  /** A text key in `moves`, or `outage`. */
   readonly kind: string
-  /** Whom it concerns: a group, or a node. */
+  /** The name of the affected group or node. */
   readonly subject: string
   readonly route: string
   readonly cause: string
@@ -33,13 +33,16 @@ export interface Placement extends TimeSpan {
 
 const MIN_SPAN_MS = 600_000
 const MARGIN_BEFORE_MS = 10_000
-/** What belongs to a move follows within a minute. */
+/** The events of a move follow its start within a minute. */
 const MARGIN_AFTER_MS = 90_000
 const FAILURE_REASONS = ['GroupFailed', 'GroupBlocked']
 
 const getStartTime = (entry: Move | Interruption) => (entry.begin ? timestampMs(entry.begin) : 0)
 
-/** Without the beginning of which nothing is known, unless that would leave too little to see. */
+/**
+ * Return the time span to chart. Leading time without data is trimmed, unless the remainder would be too
+ * short.
+ */
 export function getChartSpan(history: CourseResponse): TimeSpan {
   const start = history.from ? timestampMs(history.from) : 0
   const step = history.step ? durationMs(history.step) : 0
@@ -58,7 +61,10 @@ export function getOutages(history: CourseResponse): Outage[] {
   }))
 }
 
-/** Moves, and what interrupted a service without one; oldest first. `of`: the group or node that is looked at. */
+/**
+ * Return markers for moves and for outages without a move, oldest first. `subject` is the group or node on
+ * display.
+ */
 export function getMarkers(history: CourseResponse, cluster: string, subject: string): ChartMarker[] {
   const moves = history.moves.map((move): ChartMarker => {
     const at = getStartTime(move)
@@ -104,7 +110,10 @@ export function getMarkers(history: CourseResponse, cluster: string, subject: st
   return [...moves, ...outages].sort((a, b) => a.at - b.at)
 }
 
-/** Where a group ran, in the order of time. `now`: where it runs; empty: nowhere. */
+/**
+ * Return the nodes on which a group ran, in chronological order. `activeNode` is empty if the group is not
+ * running.
+ */
 export function getPlacements(history: CourseResponse, activeNode: string): Placement[] {
   const { from, until } = getChartSpan(history)
   const moves = [...history.moves].sort((a, b) => getStartTime(a) - getStartTime(b))

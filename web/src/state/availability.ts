@@ -1,4 +1,4 @@
-// Months and shares of the page Availability. Pure.
+// Pure functions for the months and percentages of the Availability page.
 interface Time {
   seconds: bigint
   nanos: number
@@ -7,7 +7,7 @@ interface Time {
 export const toMilliseconds = (time: Time | undefined): number =>
   time ? Number(time.seconds) * 1000 + time.nanos / 1e6 : 0
 
-/** `2026-12`, where somebody is. */
+/** Return the month in the given time zone, for example `2026-12`. */
 export function getMonth(now: Date, timeZone: string): string {
   const parts = new Intl.DateTimeFormat('en', { year: 'numeric', month: '2-digit', timeZone }).formatToParts(
     now,
@@ -16,13 +16,15 @@ export function getMonth(now: Date, timeZone: string): string {
   return `${getPart('year')}-${getPart('month')}`
 }
 
-/** Some months later, or earlier. */
+/** Return the month `count` months later. A negative count goes back. */
 export function addMonths(month: string, count: number): string {
   const [year = 0, monthNumber = 0] = month.split('-').map(Number)
   return new Date(Date.UTC(year, monthNumber - 1 + count, 1)).toISOString().slice(0, 7)
 }
 
-/** Never rounded up to 100 %: whoever was down for a second was not always there. */
+/**
+ * Format availability as a percentage. Round down, so that even one second of downtime never shows as 100 %.
+ */
 export function formatAvailability(observed: number, downtime: number, language: string): string {
   if (observed <= 0) return '–'
   const digits = downtime ? 4 : 0
@@ -32,7 +34,7 @@ export function formatAvailability(observed: number, downtime: number, language:
 
 const UNITS_MS = [86_400_000, 3_600_000, 60_000]
 
-/** `2 h 5 min`: two units, so that nothing that counts is rounded away. */
+/** Format a duration with two units, for example `2 h 5 min`, so that rounding loses nothing significant. */
 export function formatPreciseDuration(ms: number, formatDuration: (value: number) => string): string {
   const majorUnit = UNITS_MS.find((unit) => ms >= 2 * unit)
   if (!majorUnit) return formatDuration(ms)

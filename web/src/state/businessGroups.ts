@@ -1,19 +1,20 @@
-// Business groups: folders of groups, as users of HA_SYS know them. The label "plant 1/line 2, accounting" puts a group into
-// two of them, and "plant 1" has all that is in its lines. Pure.
+// Pure functions for business groups, the hierarchy of groups that users know from HA_SYS. The label "plant
+// 1/line 2, accounting" puts a group into two business groups, and "plant 1" includes everything in its
+// lines.
 import { type Condition, type GroupRow, getWorstCondition } from './health'
 
 export interface BusinessGroup {
-  /** From the top: "plant 1/line 2". */
+  /** The full path, for example "plant 1/line 2". */
   readonly path: string
   readonly name: string
-  /** Folders above it. */
+  /** The number of ancestors. */
   readonly depth: number
   readonly count: number
-  /** Of the worst group in it. */
+  /** The condition of the least healthy group that it contains. */
   readonly condition: Condition
 }
 
-/** The folders that a label names. */
+/** Return the paths of the business groups that a label names. */
 export function parseBusinessLabel(label: string): string[] {
   const paths = label.split(',').map((path) =>
     path
@@ -25,7 +26,10 @@ export function parseBusinessLabel(label: string): string[] {
   return [...new Set(paths.filter(Boolean))]
 }
 
-/** Is it in this folder, or in one below it? Without a folder: yes. */
+/**
+ * Return whether the group belongs to the business group `path` or to a descendant. An empty path matches
+ * every group.
+ */
 export function isInBusinessGroup(row: Pick<GroupRow, 'businessGroup'>, path: string): boolean {
   return (
     !path ||
@@ -35,7 +39,7 @@ export function isInBusinessGroup(row: Pick<GroupRow, 'businessGroup'>, path: st
   )
 }
 
-/** Every folder that has groups, each before those below it. */
+/** List all business groups that contain groups, with parents before their children. */
 export function listBusinessGroups(rows: readonly GroupRow[]): BusinessGroup[] {
   const rowsByPath = new Map<string, Set<GroupRow>>()
   for (const row of rows) {

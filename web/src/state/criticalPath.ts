@@ -1,26 +1,29 @@
-// The longest way from the start of a group to its running, and what would shorten it. Pure.
+// Pure functions that find the critical path of a group's start and ways to shorten it.
 import { durationMs } from '@bufbuild/protobuf/wkt'
 import type { PastEvent } from '../generated/hasys/manager/v1/manager_pb'
 import type { Step } from './flow'
 
-/** Starts that count: earlier ones were maybe on other machines. */
+/** The number of recent starts to consider. Older starts may have run on other machines. */
 const MAX_RECENT_STARTS = 10
 
 export interface TimedStep extends Step {
-  /** Milliseconds that its start took; undefined: it has never started. */
+  /** The start duration in milliseconds, or undefined if the step has never started. */
   readonly duration?: number
-  /** It does nothing but wait. */
+  /** True if the step only waits. */
   readonly isDelay?: boolean
 }
 
 export interface CriticalPath {
-  /** Names, in the order of their start. */
+  /** The step names, in start order. */
   readonly path: readonly string[]
-  /** Milliseconds. */
+  /** The total duration in milliseconds. */
   readonly total: number
 }
 
-/** Of each step the usual time of its last starts, from events `ResourceStarted`, newest first. */
+/**
+ * Return each step's median duration over its recent starts. `events` are `ResourceStarted` events, newest
+ * first.
+ */
 export function getStartDurations(events: readonly PastEvent[]): Map<string, number> {
   const durationsByName = new Map<string, number[]>()
   for (const { event } of events) {
@@ -47,7 +50,8 @@ export function findCriticalPath(steps: readonly TimedStep[]): CriticalPath {
     let longest: CriticalPath = { path: [], total: 0 }
     for (const name of step.after) {
       const dependency = stepsByName.get(name)
-      if (!dependency || ancestors.includes(name)) continue // a circle cannot be stored
+      // The cluster rejects cycles, so this only guards the recursion.
+      if (!dependency || ancestors.includes(name)) continue
       const candidate = findPathTo(dependency, [...ancestors, step.name])
       if (candidate.total > longest.total || !longest.path.length) longest = candidate
     }
@@ -65,18 +69,21 @@ export function findCriticalPath(steps: readonly TimedStep[]): CriticalPath {
 }
 
 export interface Saving {
-  /** A text of `longest`: it waits for `from`, it only waits, or it takes long. */
+  /**
+   * A text key in `criticalPath`: the step depends on `from` (`arrow`), only waits (`delay`), or is slow
+   * (`step`).
+   */
   readonly kind: 'arrow' | 'delay' | 'step'
   readonly name: string
   readonly from: string
-  /** Milliseconds by which the group would run sooner, at most. */
+  /** The upper bound of the time saved, in milliseconds. */
   readonly saved: number
 }
 
 const MIN_SAVING_MS = 100
 const MAX_SAVINGS = 3
 
-/** Where time could be saved, the most first. */
+/** Return the ways to shorten the start, largest saving first. */
 export function findSavings(steps: readonly TimedStep[]): Saving[] {
   const { path, total } = findCriticalPath(steps)
   const measureSaving = (name: string, change: (step: TimedStep) => TimedStep) =>

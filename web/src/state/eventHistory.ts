@@ -1,7 +1,7 @@
-// What the page Events does with the answers of `Past.Events`. Pure.
+// Pure functions that process the responses of `Past.Events` for the Events page.
 import type { PastEvent } from '../generated/hasys/manager/v1/manager_pb'
 
-/** Reasons that begin a move: the cause of all that follows. */
+/** The event reasons that start a move. Such an event is the cause of the move's other events. */
 const MOVE_START_REASONS = new Set([
   'FailoverStarted',
   'MoveStarted',
@@ -12,9 +12,9 @@ const MOVE_START_REASONS = new Set([
 
 export interface EventThread {
   key: string
-  /** What is shown first: the beginning of a move, or the event itself. */
+  /** The event that is shown first: the start of a move, or the single event itself. */
   head: PastEvent
-  /** All events of the move, oldest first; empty: it is a single event. */
+  /** All events of the move, oldest first. Empty for a single event. */
   events: PastEvent[]
 }
 
@@ -23,19 +23,19 @@ export function getEventKey(entry: PastEvent): string {
   return `${entry.cluster}/${metadata?.name}/${metadata?.resourceVersion}`
 }
 
-/** Newest first, each once: `fresh` came later than the rest. */
+/** Merge two lists of events, newest first and without duplicates. `newer` was fetched after `older`. */
 export function mergeHistory(newer: readonly PastEvent[], older: readonly PastEvent[]): PastEvent[] {
   const olderByKey = new Map(older.map((entry) => [getEventKey(entry), entry]))
   const added = newer.filter((entry) => !olderByKey.has(getEventKey(entry)))
   const moves = new Map(newer.map((entry) => [getEventKey(entry), entry.move]))
-  // An event may have belonged to nothing yet when it was told first.
+  // An event may not have been assigned to a move yet when it was first fetched.
   return [
     ...added,
     ...older.map((entry) => (entry.move ? entry : { ...entry, move: moves.get(getEventKey(entry)) ?? '' })),
   ]
 }
 
-/** Events of one move become one story, where its newest event stands. */
+/** Group the events of each move into one thread, positioned at its newest event. */
 export function groupIntoThreads(events: readonly PastEvent[]): EventThread[] {
   const threads: EventThread[] = []
   const moves = new Map<string, EventThread>()
@@ -53,7 +53,7 @@ export function groupIntoThreads(events: readonly PastEvent[]): EventThread[] {
   return threads
 }
 
-/** The commands in an advice as they are typed for this event. */
+/** Replace GROUP and NODE in the commands of `advice` with the names from the event. */
 export function fillAdvice(advice: string, { event }: PastEvent): string {
   const subject = event?.regarding
   const group = subject?.kind === 'Group' ? subject.name : subject?.group
@@ -73,7 +73,10 @@ export interface TimeRange {
   until?: number
 }
 
-/** `24h`, or two times with two dots between them; milliseconds. Anything else is all that there is. */
+/**
+ * Parse a preset such as `24h`, or two times separated by `..`, into milliseconds. Any other text means all
+ * time.
+ */
 export function parseRange(text: string, now: number): TimeRange {
   const preset = PRESET_SECONDS[text]
   if (preset) return { from: now - preset * 1000 }
@@ -87,14 +90,14 @@ export function formatRange(from: number, until: number): string {
 
 const SEARCH_TERM = /-?(?:\w+:)?(?:"[^"]*"?|\S+)/g
 
-/** The search line with `field:value`, or without it when it has that already. */
+/** Add `field:value` to the search query, or remove it if it is already there. */
 export function toggleSearchTerm(query: string, field: string, value: string): string {
   const toggled = `${field}:${/\s/.test(value) ? `"${value}"` : value}`
   const terms: string[] = query.match(SEARCH_TERM) ?? []
   return (terms.includes(toggled) ? terms.filter((term) => term !== toggled) : [...terms, toggled]).join(' ')
 }
 
-/** The word that is being typed at the end of the line, and what stands before it. */
+/** Split the query into the preceding text and the last term, which the user is typing. */
 export function splitLastTerm(query: string): [before: string, term: string] {
   const index = query.search(/(?:\w+:)?(?:"[^"]*|\S*)$/)
   return [query.slice(0, index), query.slice(index)]

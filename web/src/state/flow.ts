@@ -1,11 +1,11 @@
-// The order in which a group starts. Pure.
+// Pure functions for the start order of a group.
 export interface Step {
   readonly name: string
-  /** Steps that must have started before it. */
+  /** The steps that must start before this one. */
   readonly after: readonly string[]
 }
 
-/** Steps that start together, in the order of their start. */
+/** Group the steps into layers that start together, in start order. */
 export function computeLayers<S extends Step>(steps: readonly S[]): S[][] {
   const stepsByName = new Map(steps.map((step) => [step.name, step]))
   const depths = new Map<string, number>()
@@ -14,7 +14,8 @@ export function computeLayers<S extends Step>(steps: readonly S[]): S[][] {
     if (cached !== undefined) return cached
     const dependencyDepths = step.after.flatMap((name) => {
       const dependency = stepsByName.get(name)
-      return dependency && !ancestors.includes(name) ? [getDepth(dependency, [...ancestors, step.name])] : [] // a circle cannot be stored
+      // The cluster rejects cycles, so this only guards the recursion.
+      return dependency && !ancestors.includes(name) ? [getDepth(dependency, [...ancestors, step.name])] : []
     })
     const depth = dependencyDepths.length ? Math.max(...dependencyDepths) + 1 : 0
     depths.set(step.name, depth)

@@ -1,9 +1,10 @@
-// How a group, a node and a cluster are, in one word each. Pure. Colour follows from it, nowhere else.
+// Pure functions that reduce the health of a group, node or cluster to one condition. Colors depend only on
+// the condition.
 import type { GroupNews } from '../generated/hasys/manager/v1/manager_pb'
 import type { GroupView, NodeView } from '../generated/hasys/v1/api_pb'
 import { type Cluster, isAccessDenied, isUnreachable, type Snapshot } from './snapshot'
 
-/** Worst first: the order of every list. */
+/** All conditions, worst first. Every list uses this order. */
 export const CONDITIONS = ['failed', 'degraded', 'silent', 'moving', 'alone', 'stopped', 'well'] as const
 export type Condition = (typeof CONDITIONS)[number]
 
@@ -17,13 +18,13 @@ export function getWorstCondition(conditions: Iterable<Condition>): Condition {
   return worst
 }
 
-/** Does it call for somebody? */
+/** Return whether the condition requires an operator's attention. */
 export const needsAttention = (condition: Condition) =>
   condition === 'failed' || condition === 'degraded' || condition === 'alone'
 
-/** Of a group of a cluster that is heard. */
+/** Return the condition of a group in a reachable cluster. */
 export function getGroupCondition(group: GroupView): Condition {
-  if (group.heldBy) return 'alone' // it serves without a majority, so nothing would fail over
+  if (group.heldBy) return 'alone' // The group serves without a quorum, so it cannot fail over.
   if (group.stopped) return 'stopped'
   if (group.phase === 'FailingOver' || group.phase === 'Starting' || group.phase === 'Stopping')
     return 'moving'
@@ -32,12 +33,12 @@ export function getGroupCondition(group: GroupView): Condition {
   return canFailOver(group) ? 'well' : 'alone'
 }
 
-/** Would the service go on by itself if its node died now? */
+/** Return whether the service would recover automatically if its node failed now. */
 export function canFailOver(group: GroupView): boolean {
   return group.redundant && !isAutoFailoverOff(group)
 }
 
-/** Automatic failover is switched off: for now, or by the settings. */
+/** Return whether automatic failover is off, either paused or disabled in the settings. */
 export function isAutoFailoverOff(group: GroupView): boolean {
   return group.paused || group.failoverMode === 'Manual'
 }
@@ -50,7 +51,7 @@ export function getNodeCondition(node: NodeView): Condition {
   return hasNetworkFault || (node.role !== 'Witness' && !node.guard?.armed) ? 'alone' : 'well'
 }
 
-/** Of the cluster itself, whatever its groups do. */
+/** Return the condition of the cluster itself, regardless of its groups. */
 export function getClusterCondition(cluster: Cluster): Condition {
   if (isAccessDenied(cluster)) return 'stopped'
   if (isUnreachable(cluster) || !cluster.view) return 'silent'
@@ -58,7 +59,7 @@ export function getClusterCondition(cluster: Cluster): Condition {
   return getWorstCondition([...cluster.nodes.values()].map(getNodeCondition)) === 'well' ? 'well' : 'alone'
 }
 
-/** The line of a group in a list. */
+/** The row of a group in a list. */
 export interface GroupRow {
   readonly key: string
   readonly cluster: { readonly id: string; readonly name: string }
@@ -66,19 +67,19 @@ export interface GroupRow {
   readonly details: GroupNews
   readonly view: GroupView
   readonly condition: Condition
-  /** Somebody takes care of what is wrong: it calls for nobody else. */
+  /** True if a user has acknowledged the problem, so that it needs no further attention. */
   readonly acknowledged: boolean
-  /** The business group: a label. */
+  /** The value of the business group label. */
   readonly businessGroup: string
 }
 
-/** Label of the folder that a group is in, as users of HA_SYS know it. */
+/** The label that assigns a group to business groups, as users know them from HA_SYS. */
 export const BUSINESS_GROUP_LABEL = 'hasys.business-group'
 
 const rowCache = new WeakMap<GroupNews, GroupRow>()
 const listCache = new WeakMap<Snapshot['clusters'], GroupRow[]>()
 
-/** Every group of every cluster, worst first. Lines that did not change are the same objects. */
+/** Return the groups of all clusters, worst first. Unchanged rows keep their object identity. */
 export function getGroupRows(snapshot: Snapshot): GroupRow[] {
   const cached = listCache.get(snapshot.clusters)
   if (cached) return cached
@@ -116,7 +117,7 @@ export function getGroupRows(snapshot: Snapshot): GroupRow[] {
   return rows
 }
 
-/** The same by the id of their cluster. */
+/** Return the rows of `getGroupRows`, keyed by cluster ID. */
 export function getGroupRowsByCluster(snapshot: Snapshot): ReadonlyMap<string, GroupRow[]> {
   const rowsByCluster = new Map<string, GroupRow[]>()
   for (const row of getGroupRows(snapshot)) {

@@ -1,4 +1,4 @@
-// The live picture as React sees it.
+// The store that exposes the live snapshot to React.
 import { useSyncExternalStore } from 'react'
 import { openLiveStream } from '../api/liveStream'
 import type { Live } from '../generated/hasys/manager/v1/manager_pb'
@@ -6,20 +6,20 @@ import { appendSamples, type LoadHistory, type LoadSeries, SAMPLE_INTERVAL_MS } 
 import { applyMessage, type Cluster, EMPTY_SNAPSHOT, type Snapshot, STALE_AFTER_MS } from './snapshot'
 
 let snapshot = EMPTY_SNAPSHOT
-/** As it was drawn last. */
+/** The snapshot that was rendered last. */
 let renderedSnapshot = EMPTY_SNAPSHOT
-/** By the browser's own steady clock. */
+/** The time of the last message, by the browser's monotonic clock. */
 let lastMessageAt = performance.now()
 let now = performance.now()
 let loadHistory: LoadHistory = new Map()
 const listeners = new Set<() => void>()
 
-/** Milliseconds between two drawings: 50 clusters have news all the time. */
+/** The minimum time between two renders. With 50 clusters, updates arrive continuously. */
 const RENDER_INTERVAL_MS = 200
 let lastRenderAt = 0
 let renderTimer: ReturnType<typeof setTimeout> | undefined
 
-/** Draws at once after a quiet moment; what follows closely is drawn together. */
+/** Render immediately after an idle period, and batch the updates that follow closely. */
 function scheduleRender() {
   if (renderTimer !== undefined) return
   const render = () => {
@@ -40,14 +40,17 @@ function subscribe(listener: () => void) {
   }
 }
 
-/** What is known before anything is drawn. */
+/** Set the initial state before the first render. */
 export function initLiveStore(message: Live) {
   lastMessageAt = now = performance.now()
   snapshot = renderedSnapshot = applyMessage(EMPTY_SNAPSHOT, message)
   loadHistory = appendSamples(loadHistory, snapshot)
 }
 
-/** Follow the manager until the function that is returned is called. `reconnected`: after an interruption. */
+/**
+ * Subscribe to the manager's updates and return a function that unsubscribes. `onReconnected` is called after
+ * an interruption.
+ */
 export function startLiveUpdates(onSessionEnded: () => void, onReconnected: () => void): () => void {
   lastMessageAt = performance.now()
   const stop = openLiveStream({
@@ -63,7 +66,7 @@ export function startLiveUpdates(onSessionEnded: () => void, onReconnected: () =
   let clockOffset = Date.now() - performance.now()
   const tickTimer = setInterval(() => {
     now = performance.now()
-    const slept = Date.now() - now - clockOffset // the steady clock stands still in a laptop that sleeps
+    const slept = Date.now() - now - clockOffset // The monotonic clock stops while a laptop sleeps.
     if (slept > STALE_AFTER_MS) lastMessageAt -= slept
     clockOffset += slept
     scheduleRender()
@@ -79,12 +82,12 @@ export function startLiveUpdates(onSessionEnded: () => void, onReconnected: () =
   }
 }
 
-/** The time by the manager's clock, in milliseconds: that of this computer may be wrong. */
+/** Return the current time by the manager's clock, in milliseconds. The local clock may be wrong. */
 export function getManagerTime(): number {
   return snapshot.time ? snapshot.time + performance.now() - lastMessageAt : Date.now()
 }
 
-/** All that is known. Its parts are the same objects until they change. */
+/** Return the whole snapshot. Its parts keep their object identity until they change. */
 export function useSnapshot(): Snapshot {
   return useSyncExternalStore(subscribe, () => renderedSnapshot)
 }
@@ -93,7 +96,7 @@ export function useCluster(id: string): Cluster | undefined {
   return useSyncExternalStore(subscribe, () => renderedSnapshot.clusters.get(id))
 }
 
-/** Whole seconds since the manager was heard, from 2 on; 0: just now. */
+/** Return the whole seconds since the manager's last message, or 0 if that was less than 2 seconds ago. */
 export function useSnapshotAge(): number {
   return useSyncExternalStore(subscribe, () => {
     const age = Math.floor((now - lastMessageAt) / 1000)
@@ -101,12 +104,12 @@ export function useSnapshotAge(): number {
   })
 }
 
-/** Is what the page shows too old to be trusted? */
+/** Return whether the displayed data is too old to be trusted. */
 export function useIsStale(): boolean {
   return useSyncExternalStore(subscribe, () => now - lastMessageAt > STALE_AFTER_MS)
 }
 
-/** How busy a node was lately. */
+/** Return the recent CPU and memory usage of a node. */
 export function useLoadSeries(cluster: string, node: string): LoadSeries | undefined {
   return useSyncExternalStore(subscribe, () => loadHistory.get(`${cluster}/${node}`))
 }

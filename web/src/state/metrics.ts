@@ -1,12 +1,12 @@
-// The last minutes of each node's processor and memory, as this page has heard them.
+// The CPU and memory usage of each node in the last few minutes, as sampled by this page.
 import type { Snapshot } from './snapshot'
 
-/** One value for each. */
+/** The time between two samples. */
 export const SAMPLE_INTERVAL_MS = 3000
 const MAX_SAMPLES = 40
 
 export interface LoadSeries {
-  /** Seconds since 1970, by the manager's clock. */
+  /** Seconds since the Unix epoch, by the manager's clock. */
   readonly times: readonly number[]
   readonly cpu: readonly number[]
   readonly memory: readonly number[]
@@ -14,7 +14,7 @@ export interface LoadSeries {
 
 export type LoadHistory = ReadonlyMap<string, LoadSeries>
 
-/** With the values of this moment at the end. `node`: "cluster/name". */
+/** Return the history with the current values appended. Its keys have the form "cluster/node". */
 export function appendSamples(history: LoadHistory, snapshot: Snapshot): LoadHistory {
   const result = new Map<string, LoadSeries>()
   for (const cluster of snapshot.clusters.values()) {

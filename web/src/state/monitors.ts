@@ -1,6 +1,10 @@
-// Where a monitor looks. Pure. `looks_on` of hasys/api/schema/monitors.py is the same.
+// A pure function that determines where a monitor runs. It mirrors `looks_on` in
+// hasys/api/schema/monitors.py.
 
-/** Of these nodes, while `active` has the group; all of them when nobody has it. */
+/**
+ * Return the nodes on which a monitor runs while `active` holds the group. Return all of `nodes` if none of
+ * them is active.
+ */
 export function getMonitorNodes(
   on: string | undefined,
   nodes: readonly string[],

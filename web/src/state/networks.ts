@@ -1,4 +1,5 @@
-// Which network carries heartbeats between whom. Pure. `hasys networks` (hasys/cli/networks.py) tells the same.
+// Pure functions for the heartbeat state of each network between each pair of nodes. `hasys networks`
+// (hasys/cli/networks.py) reports the same.
 import type { Timestamp } from '@bufbuild/protobuf/wkt'
 import type { NodeView } from '../generated/hasys/v1/api_pb'
 
@@ -12,16 +13,16 @@ export interface NetworkPath {
 
 export interface NodePair {
   readonly nodes: readonly [string, string]
-  /** One for each network that both have. */
+  /** One path for each network that both nodes have. */
   readonly paths: readonly NetworkPath[]
 }
 
-/** A witness answers heartbeats and sends none; an observer sends them and answers none. */
+/** A witness answers heartbeats but sends none. An observer sends heartbeats but answers none. */
 const answersHeartbeats = (node: NodeView) => node.role === 'Voter' || node.role === 'Witness'
 const sendsHeartbeats = (node: NodeView, to: NodeView) =>
   node.role !== 'Witness' && node.state !== 'Lost' && answersHeartbeats(to)
 
-/** All that exchange heartbeats, in the order of their names. */
+/** Return all pairs of nodes that exchange heartbeats, ordered by name. */
 export function getHeartbeatPairs(nodes: Iterable<NodeView>): NodePair[] {
   const sorted = [...nodes].sort((a, b) => (a.name < b.name ? -1 : 1))
   return sorted.flatMap((node, index) =>

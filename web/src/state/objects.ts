@@ -1,4 +1,5 @@
-// What a cluster has stored about a group: the settings of its resources and monitors, their exit codes and output.
+// The objects that a cluster stores for a group: the settings of its resources and monitors, with their exit
+// codes and output.
 import { keepPreviousData, useQuery } from '@tanstack/react-query'
 import { rpc } from '../api/client'
 import { type GroupView, Resources } from '../generated/hasys/v1/api_pb'
@@ -26,7 +27,7 @@ export interface GroupObjects {
   readonly events: readonly Event[]
 }
 
-/** Asked for again whenever something of the group has changed. */
+/** Fetch the objects of a group, and refetch them whenever the group changes. */
 export function useGroupObjects(
   cluster: Cluster,
   view: GroupView | undefined,
@@ -79,7 +80,10 @@ function partitionObjects(
   return { ...result, group }
 }
 
-/** virtualIp -> VirtualIP, as the status and manifests spell it. */
+/**
+ * Convert a field name to the kind as status output and manifests spell it, for example virtualIp to
+ * VirtualIP.
+ */
 export function toKindName(fieldName: string): string {
   const special: Record<string, string> = { virtualIp: 'VirtualIP', postgresql: 'PostgreSQL' }
   return special[fieldName] ?? fieldName.charAt(0).toUpperCase() + fieldName.slice(1)

@@ -1,4 +1,4 @@
-// What the person may do in a cluster: it says so itself, and checks each call.
+// The user's permissions in a cluster. The cluster reports them and also checks every call.
 import { useQuery } from '@tanstack/react-query'
 import { rpc } from '../api/client'
 import { Status } from '../generated/hasys/v1/api_pb'
@@ -7,17 +7,17 @@ import { useCluster } from './liveStore'
 const REFETCH_INTERVAL_MS = 60_000
 
 export interface UserPermissions {
-  /** Moves, pauses, stops. */
+  /** May move, pause and stop groups. */
   operate: boolean
-  /** Changes settings. */
+  /** May change settings. */
   edit: boolean
-  /** What could destroy data, members, certificates. */
+  /** May run operations that can destroy data, and manage members and certificates. */
   administer: boolean
 }
 
 const NO_PERMISSIONS: UserPermissions = { operate: false, edit: false, administer: false }
 
-/** Of a group; without one, of the whole cluster. */
+/** Return the user's permissions for a group, or for the whole cluster if `group` is empty. */
 export function usePermissions(cluster: string, group = ''): UserPermissions {
   const response = useQuery({
     queryKey: ['rights', cluster, group],
@@ -26,13 +26,13 @@ export function usePermissions(cluster: string, group = ''): UserPermissions {
     refetchInterval: REFETCH_INTERVAL_MS,
     retry: false,
   }).data
-  const outdated = useCluster(cluster)?.outdated // such a one tells no role, and lets nobody act
+  const outdated = useCluster(cluster)?.outdated // An outdated cluster reports no role and allows no actions.
   if (!response || outdated) return NO_PERMISSIONS
   const role = group ? response.groups.find((view) => view.name === group)?.role : response.cluster?.role
   return getPermissions(role)
 }
 
-/** An administrator's certificate has no role: it may do everything. */
+/** Return the permissions of a role. An administrator certificate has an empty role and all permissions. */
 export function getPermissions(role: string | undefined): UserPermissions {
   if (role === undefined) return NO_PERMISSIONS
   const rank = ['Viewer', 'Operator', 'Editor', 'Administrator'].indexOf(role || 'Administrator')

@@ -1,17 +1,17 @@
-// Where the machines of a cluster stand, and who may still serve on the day on which a site is lost.
+// The sites of a cluster, and the groups that may still be running at a site that is lost.
 import type { Cluster } from './snapshot'
 
 export interface Site {
-  /** Empty: the first site. */
+  /** Empty for the first site. */
   readonly name: string
   readonly nodes: readonly string[]
-  /** None of its machines is heard by the one that answers. */
+  /** True if the responding server can reach none of the site's nodes. */
   readonly unreachable: boolean
-  /** Groups that ran there when it was heard last. */
+  /** The groups that were running at the site when it was last seen. */
   readonly activeGroups: readonly string[]
 }
 
-/** The site that leads comes first. */
+/** Return the sites of a cluster, with the primary site first. */
 export function getSites(cluster: Pick<Cluster, 'nodes' | 'groups' | 'view'>): readonly Site[] {
   const nodes = [...cluster.nodes.values()]
   const names = new Set([cluster.view?.home ?? '', ...nodes.map((node) => node.site)])

@@ -1,4 +1,5 @@
-// What the page knows of all clusters. Pure: parts that did not change stay the same objects.
+// The page's snapshot of all clusters. The functions are pure, and unchanged parts keep their object
+// identity.
 import { timestampMs } from '@bufbuild/protobuf/wkt'
 import type { ClusterNews, GroupNews, Live, Stage } from '../generated/hasys/manager/v1/manager_pb'
 import type { ClusterView, NodeView } from '../generated/hasys/v1/api_pb'
@@ -7,39 +8,45 @@ import type { Event } from '../generated/hasys/v1/objects_pb'
 export interface Cluster {
   readonly id: string
   readonly name: string
-  /** Absent until a server has answered. */
+  /** Absent until a server has responded. */
   readonly view?: ClusterView
   readonly nodes: ReadonlyMap<string, NodeView>
   readonly groups: ReadonlyMap<string, GroupNews>
-  /** The latest, oldest first. The rest is in the past: the call `Past.Events`. */
+  /** The most recent events, oldest first. Older events are available from `Past.Events`. */
   readonly events: readonly Event[]
-  /** Why no server answers; empty: one does. */
+  /** The reason why no server responds, or empty if one does. */
   readonly error: string
-  /** The highest role of this person in any group there; empty: none, and he sees nothing of it. */
+  /**
+   * The user's highest role in any group of the cluster. If it is empty, the user can see nothing of the
+   * cluster.
+   */
   readonly role: string
-  /** Some member does not know persons yet: everybody looks, and nobody acts. */
+  /** True if a member is too old to support user identities. All users then have read-only access. */
   readonly outdated?: boolean
-  /** When one answered last, if they do not answer now: milliseconds, by the manager's clock; 0: never. */
+  /**
+   * Set while the cluster is unreachable: the time of its last response in milliseconds by the manager's
+   * clock, or 0 if it has never responded.
+   */
   readonly lastSeen?: number
 }
 
 export interface Snapshot {
-  /** The manager's clock at the last message, in milliseconds; 0: there was none yet. */
+  /** The manager's time at the last message, in milliseconds, or 0 before the first message. */
   readonly time: number
   readonly clusters: ReadonlyMap<string, Cluster>
-  /** Of the demo: machines whose plugs can be pulled. */
+  /** In the demo, the machines that can be powered off. */
   readonly demo?: Stage
-  /** Why the manager can write nothing now. */
+  /** The reason why the manager currently cannot write. */
   readonly error?: string
 }
 
 export const EMPTY_SNAPSHOT: Snapshot = { time: 0, clusters: new Map() }
 
-/** Milliseconds after which what was told last may be wrong by now. */
+/** The age at which a snapshot may no longer be accurate. */
 export const STALE_AFTER_MS = 3000
 const MAX_EVENTS = 300
 
-/** The picture after a message. */
+/** Return the snapshot that results from applying a message. */
 export function applyMessage(previous: Snapshot, message: Live): Snapshot {
   const time = message.time ? timestampMs(message.time) : previous.time
   if (!message.clusters.length && !message.gone.length)
@@ -52,7 +59,7 @@ export function applyMessage(previous: Snapshot, message: Live): Snapshot {
 }
 
 function applyClusterUpdate(existing: Cluster | undefined, update: ClusterNews): Cluster {
-  const previous = update.role ? existing : undefined // what somebody saw before he lost his rights is forgotten
+  const previous = update.role ? existing : undefined // Discard the cached data when the user loses access.
   return {
     id: update.id,
     name: update.name || update.id,
@@ -87,12 +94,12 @@ function mergeByName<T>(
   return result
 }
 
-/** May this person see nothing of it? */
+/** Return whether the user has no permission to see the cluster. */
 export function isAccessDenied(cluster: Cluster): boolean {
   return cluster.role === '' && cluster.error === ''
 }
 
-/** Does nobody know how this cluster is now? */
+/** Return whether the current state of the cluster is unknown because it does not respond. */
 export function isUnreachable(cluster: Cluster): boolean {
   return !isAccessDenied(cluster) && (cluster.error !== '' || cluster.lastSeen !== undefined)
 }

@@ -1,16 +1,19 @@
 import { useVisitor } from './visitor'
 
-/** The time zone in which this person reads times. */
+/** Return the time zone in which times are shown to the user. */
 export function useTimeZone(): string {
   return useVisitor().preferences?.timeZone || Intl.DateTimeFormat().resolvedOptions().timeZone || 'UTC'
 }
 
-/** Milliseconds of a time of day as a form gives it, "2026-12-25T02:00", in a time zone. */
+/**
+ * Convert a local time from a form, such as "2026-12-25T02:00", in `zone` to milliseconds since the Unix
+ * epoch.
+ */
 export function parseLocalTime(local: string, zone: string): number {
   const target = Date.parse(`${local}Z`)
   const format = new Intl.DateTimeFormat('sv', { dateStyle: 'short', timeStyle: 'medium', timeZone: zone })
   const toWallClock = (time: number) => Date.parse(`${format.format(time).replace(' ', 'T')}Z`)
-  // Twice: the first guess may stand on the other side of a change of the clocks.
+  // Correct twice, because the first guess may fall on the other side of a daylight saving transition.
   const guess = target - (toWallClock(target) - target)
   return guess - (toWallClock(guess) - target)
 }

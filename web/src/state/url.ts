@@ -1,10 +1,13 @@
-// What a page shows is in its address: a colleague who gets the link sees the same.
+// Page state is stored in the URL, so that a shared link shows the same view.
 import { useCallback } from 'react'
 import { useSearchParams } from 'wouter'
 import { BASE_PATH } from '../api/basePath'
 import { formatRange } from './eventHistory'
 
-/** A word in the address, `?name=value`. Empty means that it is not there. */
+/**
+ * Return the value of the query parameter `name` and its setter. An empty string means that the parameter is
+ * absent.
+ */
 export function useUrlParam(name: string): [string, (value: string) => void] {
   const [params, setParams] = useSearchParams()
   const setValue = useCallback(
@@ -31,12 +34,18 @@ export const nodePath = (cluster: string, node: string) => `${clusterPath(cluste
 export const groupSettingsPath = (cluster: string, group: string) => `${groupPath(cluster, group)}/settings`
 export const flowPath = (cluster: string, group: string) => `${groupPath(cluster, group)}/flow`
 
-/** Events of a search in a time, in milliseconds; `open`: the move among them that is meant. */
+/**
+ * Return the path of an event search. `from` and `until` are in milliseconds. `open` is the key of the move
+ * to expand.
+ */
 export function eventsPath(find: string, from: number, until: number, open = ''): string {
   const params = new URLSearchParams({ find, time: formatRange(from, until) })
   if (open) params.set('open', open)
   return `/events?${params}`
 }
 
-/** Where the company's own login sends the browser back to: whoever runs it registers this address. */
+/**
+ * The path to which the single sign-on provider redirects the browser. The provider's administrator must
+ * register it.
+ */
 export const SSO_CALLBACK_PATH = `${BASE_PATH}/signed-on`

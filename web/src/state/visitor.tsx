@@ -1,4 +1,4 @@
-// Who looks at the page.
+// The React context for the current user, who may be anonymous.
 import { create } from '@bufbuild/protobuf'
 import { createContext, useContext } from 'react'
 import { type Visitor, VisitorSchema } from '../generated/hasys/manager/v1/manager_pb'
@@ -12,7 +12,7 @@ export function useVisitor(): Visitor {
   return useContext(VisitorContext).visitor
 }
 
-/** Takes what Login, Enter, Logout and the calls of `Own` answer. */
+/** Return the function that stores the response of Login, Enter, Logout or a method of `Own`. */
 export function useUpdateVisitor(): (visitor: Visitor) => void {
   return useContext(VisitorContext).updateVisitor
 }

@@ -10,11 +10,14 @@ interface AnnotationTrackProps {
   span: TimeSpan
   markers: readonly ChartMarker[]
   outages: readonly Outage[]
-  /** Where the group ran; none for a node. */
+  /** The nodes on which the group ran. Empty on the page of a node. */
   placements: readonly Placement[]
 }
 
-/** In line with the charts below it: where a group ran, when nobody was served, and a link for all that happened. */
+/**
+ * Render a track, aligned with the charts below it, that shows where a group ran, its outages, and a link for
+ * each marker.
+ */
 export function AnnotationTrack({ span, markers, outages, placements }: AnnotationTrackProps) {
   const { t, localize, fullTime } = useI18n()
   const toPercent = (time: number) =>

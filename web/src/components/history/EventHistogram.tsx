@@ -12,7 +12,7 @@ const SEVERITIES = [
 
 const toMilliseconds = (time: Bar['begin']) => (time ? timestampMs(time) : 0)
 
-/** How much happened when. Whoever drags over a part of it sees that part alone. */
+/** Show the number of events over time. Dragging across the histogram selects a time range. */
 export function EventHistogram({
   bars,
   onSelect,
@@ -59,7 +59,7 @@ export function EventHistogram({
                 <title>{`${fullTime(bar.begin)}: ${number(bar.normal + bar.warning + bar.critical)}`}</title>
               </rect>
               {SEVERITIES.map(([severity, health]) => {
-                // One critical event among a thousand must be seen.
+                // The minimum height keeps one critical event visible among a thousand others.
                 const height = bar[severity] && Math.max(4, (bar[severity] / maxCount) * 92)
                 top -= height
                 return (

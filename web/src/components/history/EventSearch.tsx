@@ -12,17 +12,17 @@ const SEVERITIES = ['Critical', 'Warning', 'Normal']
 const MAX_SUGGESTIONS = 12
 
 interface Suggestion {
-  /** What the line has at its end then. */
+  /** The term that replaces the last term of the query. */
   term: string
   hint: string
 }
 
-/** Words and `field:value`, with what may come next. */
+/** Render a search box for words and `field:value` terms, with autocompletion. */
 export function EventSearch({ query, onSearch }: { query: string; onSearch: (query: string) => void }) {
   const { t } = useI18n()
   const [draft, setDraft] = useState(query)
   const debouncedSearch = useDebouncedCallback(onSearch, 300)
-  // A click on a value changes the line from outside; what is being typed is not pulled away.
+  // A click on a value changes the query from outside. Text that the user is typing must not be replaced.
   useEffect(() => setDraft((current) => (current.trim() === query.trim() ? current : query)), [query])
   const [before, term] = splitLastTerm(draft)
   const suggestions = useSearchSuggestions(term)

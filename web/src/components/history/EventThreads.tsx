@@ -23,11 +23,11 @@ export type FilterHandler = (field: string, value: string) => void
 interface EventThreadsProps {
   threads: EventThread[]
   onFilter: FilterHandler
-  /** Key of the one that somebody came for. */
+  /** The key of the thread that the link to this page points to. */
   highlightedKey?: string
 }
 
-/** What happened, newest first; what belongs to one move is behind its cause. */
+/** List events, newest first. The events of a move are collapsed under its cause. */
 export function EventThreads({ threads, onFilter, highlightedKey }: EventThreadsProps) {
   return (
     <ol className={classes.all}>

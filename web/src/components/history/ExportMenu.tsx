@@ -13,14 +13,14 @@ const FORMATS = [
 ] as const
 
 interface ExportMenuProps {
-  /** The search, as it is asked. */
+  /** Return the request of the current search. */
   getRequest: () => Parameters<
     typeof rpc<typeof Past.method.events.input, typeof Past.method.events.output>
   >[1]
   onError: (error: Error) => void
 }
 
-/** What a search found, as a file. */
+/** Offer the results of a search as a file download. */
 export function ExportMenu({ getRequest, onError }: ExportMenuProps) {
   const { t, language } = useI18n()
   const timeZone = useTimeZone()

@@ -1,7 +1,7 @@
 import { Link } from 'wouter'
 import { useI18n } from '../../i18n/format'
 
-/** From a group, `cluster/group`, to all that is kept of it. */
+/** Link to the events and moves of a group. `groupKey` has the form `cluster/group`. */
 export function HistoryLinks({ groupKey }: { groupKey: string }) {
   const { t } = useI18n()
   return (

@@ -28,15 +28,15 @@ const CHARTS: { name: string; metrics: Metric[]; max?: number }[] = [
 
 interface MetricChartsProps {
   cluster: string
-  /** Its nodes, its moves and outages; or */
+  /** Chart the nodes, moves and outages of this group. Set either `group` or `node`. */
   group?: string
-  /** this node alone, and the groups that came and went. */
+  /** Chart only this node, with the groups that moved to or from it. */
   node?: string
-  /** Where the group runs now. */
+  /** The node on which the group currently runs. */
   active?: string
 }
 
-/** How busy nodes were, with all that happened meanwhile marked on it: a click on a mark leads to its events. */
+/** Chart the load of nodes, annotated with moves and outages. A click on a marker opens its events. */
 export function MetricCharts({ cluster, group = '', node = '', active = '' }: MetricChartsProps) {
   const { t } = useI18n()
   const [range, setRange] = useUrlParam('charts')
@@ -108,7 +108,7 @@ function ChartGrid({
   )
 }
 
-/** One for each node; where a chart has two kinds, the second one is dashed. */
+/** Build one series for each node and metric. If a chart has two metrics, the second is dashed. */
 function buildSeries(
   history: CourseResponse,
   metrics: Metric[],

@@ -13,7 +13,10 @@ function getMarkHealth(mark: Mark): string {
   return mark.reason === 'Detected' ? 'alone' : 'moving'
 }
 
-/** What comes much later than the end stands at the edge, so that the rest keeps its room. */
+/**
+ * Return the duration that the timeline covers. Marks long after the end of the move are pinned to the edge,
+ * so that they do not compress the others.
+ */
 function getScale(marks: Mark[]): number {
   const end = marks.find(
     (mark) => SUCCESS_REASONS.includes(mark.reason) || FAILURE_REASONS.slice(0, 2).includes(mark.reason),
@@ -28,7 +31,7 @@ function getPosition(mark: Mark, scale: number) {
   return { left: `min(${begin}%, 100% - 3px)`, width: `${width}%` }
 }
 
-/** Where the time of a move went, in one line. */
+/** Show the phases of a move in a single bar. */
 export function MoveTimelineBar({ marks }: { marks: Mark[] }) {
   const scale = getScale(marks)
   return (
@@ -44,7 +47,7 @@ export function MoveTimelineBar({ marks }: { marks: Mark[] }) {
   )
 }
 
-/** The same, step by step. */
+/** Show the phases of a move, one in each row. */
 export function MoveTimeline({ marks }: { marks: Mark[] }) {
   const { localize, duration } = useI18n()
   const scale = getScale(marks)

@@ -6,7 +6,7 @@ import { Past } from '../../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../../i18n/format'
 import { useVisitor } from '../../state/visitor'
 
-/** For how long events are kept, and what that costs. Administrators may change it. */
+/** Show the retention period of events and the disk space it takes. Administrators can change the period. */
 export function RetentionSettings() {
   const { t, localize, bytes, number, fullTime } = useI18n()
   const { administrator } = useVisitor()

@@ -2,12 +2,15 @@ import { BaseEdge, type Edge, type EdgeProps, getBezierPath } from '@xyflow/reac
 import type { Point } from './layout'
 
 const CORNER_RADIUS = 10
-/** Pixels from the end to the middle of the handle, which would hide the head. */
+/**
+ * The distance in pixels between the end of an arrow and the center of the handle, which would otherwise hide
+ * the arrowhead.
+ */
 const END_OFFSET = 7
 
 export type ArrowEdge = Edge<{ points: readonly Point[] }, 'arrow'>
 
-/** An arrow along its corners, which are round. */
+/** Render an arrow along its bend points, with rounded corners. */
 export function Arrow(props: EdgeProps<ArrowEdge>) {
   const points = props.data?.points ?? []
   const path = points.length > 1 ? buildRoundedPath(points) : getBezierPath(props)[0]

@@ -12,10 +12,10 @@ import {
 } from '../../state/criticalPath'
 import classes from './CriticalPathSummary.module.css'
 
-/** Events that tell it: more than enough for the last starts of every step. */
+/** The number of events to fetch. It is more than enough to cover the recent starts of every step. */
 const EVENT_LIMIT = 300
 
-/** How long each step of a group usually took to start, in milliseconds. */
+/** Return the typical start duration of each step of a group, in milliseconds. */
 export function useStartDurations(cluster: string, group: string): ReadonlyMap<string, number> {
   const { data } = useQuery({
     queryKey: ['starts', cluster, group],
@@ -28,7 +28,9 @@ export function useStartDurations(cluster: string, group: string): ReadonlyMap<s
   return useMemo(() => getStartDurations(data?.events ?? []), [data])
 }
 
-/** What a failover waits for longest, and where time could be saved. Nothing before the first start. */
+/**
+ * Show the critical path of a failover and where time could be saved. Render nothing before the first start.
+ */
 export function CriticalPathSummary({ steps }: { steps: readonly TimedStep[] }) {
   const { t, duration } = useI18n()
   const criticalPath: CriticalPath = findCriticalPath(steps)

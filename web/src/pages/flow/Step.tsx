@@ -56,7 +56,7 @@ export type StepNode = Node<
   'step'
 >
 
-/** One step, as it is now. Arrows begin and end at its sides. */
+/** Render one step with its current state. Arrows attach to its sides. */
 export function Step({ data, selected }: NodeProps<StepNode>) {
   const { t, localize, duration } = useI18n()
   const Icon = getKindIcon(data.kind)
@@ -77,7 +77,7 @@ export function Step({ data, selected }: NodeProps<StepNode>) {
             {t(`kind.${data.kind}`, { defaultValue: data.kind })} ·{' '}
             {data.changed
               ? t('flow.unsaved')
-              : data.state === 'Running' && data.startDuration !== undefined // the sign says that it runs
+              : data.state === 'Running' && data.startDuration !== undefined // The icon already shows that the step is running.
                 ? duration(data.startDuration)
                 : localize(data.state || 'Stopped')}
           </span>

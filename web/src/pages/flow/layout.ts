@@ -1,4 +1,4 @@
-// Where the steps stand in the picture: found by ELK, which is loaded with this page alone.
+// The layout of the flow diagram. It is computed by ELK, which only this page loads.
 
 import ELK from 'elkjs/lib/elk.bundled.js'
 import type { ElkNode } from 'elkjs/lib/elk-api'
@@ -15,7 +15,7 @@ export interface Point {
 
 export interface FlowLayout {
   readonly steps: ReadonlyMap<string, Point>
-  /** Corners of each arrow, which leads around the steps between. */
+  /** The bend points of each arrow, which route it around the steps in between. */
   readonly arrows: ReadonlyMap<string, readonly Point[]>
 }
 
@@ -66,11 +66,11 @@ async function computeLayout(steps: readonly Manifest[], vertical: boolean): Pro
   }
 }
 
-/** Anew whenever a step or an arrow comes or goes. */
+/** Return the layout, and recompute it whenever a step or an arrow is added or removed. */
 export function useFlowLayout(steps: readonly Manifest[], vertical: boolean): FlowLayout {
   const [layout, setLayout] = useState(EMPTY_LAYOUT)
   const graphKey = steps.map((step) => `${step.metadata.name}<${(step.spec.after ?? []).join()}`).join(' ')
-  // biome-ignore lint/correctness/useExhaustiveDependencies: other settings move nothing
+  // biome-ignore lint/correctness/useExhaustiveDependencies: other settings do not affect the layout
   useEffect(() => {
     let canceled = false
     computeLayout(steps, vertical).then((computed) => canceled || setLayout(computed))

@@ -10,7 +10,7 @@ import { usePermissions } from '../../state/permissions'
 import type { Cluster } from '../../state/snapshot'
 import { groupPath } from '../../state/url'
 
-/** It is stored: how it starts, live, and then the proof that it moves. */
+/** Show the newly saved groups as they start, then offer a switchover to prove that they can move. */
 export function CreatedGroups({ cluster, groups }: { cluster: Cluster; groups: readonly string[] }) {
   return groups.map((name) => <CreatedGroup key={name} cluster={cluster} name={name} />)
 }

@@ -15,7 +15,10 @@ import { getEligibleNodes } from './Wizard'
 
 const MONOSPACE = { input: { fontFamily: 'var(--mantine-font-family-monospace)', fontSize: 13 } }
 
-/** Settings of HA_SYS or keepalived, what they become, and what has to be filled in. */
+/**
+ * Import a configuration of HA_SYS or keepalived, and show the resulting manifests and what remains to be
+ * filled in.
+ */
 export function ImportForm({ cluster }: { cluster: Cluster }) {
   const { t, localize } = useI18n()
   const [text, setText] = useState('')

@@ -22,13 +22,13 @@ import { getEligibleNodes } from './Wizard'
 
 type Answers = Record<string, string>
 
-/** Is the question asked, after these answers? As hasys/modules/module.py has it. */
+/** Return whether a question applies, given the answers so far. This mirrors hasys/modules/module.py. */
 const isQuestionActive = (question: Question, answers: Answers) =>
   Object.entries(question.when).every(([name, expected]) =>
     expected === '*' ? !!answers[name] : expected.split(',').includes(answers[name] ?? ''),
   )
 
-/** What stands in the form when a module is chosen: an address that was typed for another one still fits. */
+/** Return the initial answers for a module. An address that was entered for another module is kept. */
 const getInitialAnswers = (module: Module | undefined, answers: Answers): Answers =>
   Object.fromEntries(
     module?.questions.map((question) => [
@@ -37,7 +37,10 @@ const getInitialAnswers = (module: Module | undefined, answers: Answers): Answer
     ]) ?? [],
   )
 
-/** A service, its questions, the command that protects it, and then its start. */
+/**
+ * Let the user pick a module and answer its questions, then show the command that protects the service, and
+ * finally its start.
+ */
 export function ModuleForm({ cluster }: { cluster: Cluster }) {
   const { t, localize, language } = useI18n()
   const [name, setName] = useState<string | null>(null)

@@ -12,7 +12,7 @@ import { useI18n } from '../../i18n/format'
 import type { Cluster } from '../../state/snapshot'
 import { CreatedGroups } from './CreatedGroups'
 
-/** Who may run it; the preferred ones first. */
+/** Return the nodes that can run a group, with the preferred ones first. */
 export const getEligibleNodes = (cluster: Cluster) =>
   [...cluster.nodes.values()].filter((node) => node.role !== 'Witness').map((node) => node.name)
 

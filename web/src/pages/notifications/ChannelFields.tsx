@@ -8,7 +8,7 @@ interface ChannelFieldsProps {
   onChange: (channel: Contact['way']) => void
 }
 
-/** What only this way needs. */
+/** Render the fields that are specific to a notification channel. */
 export function ChannelFields({ channel, onChange }: ChannelFieldsProps) {
   const { t } = useI18n()
   const update = (changes: object) =>
@@ -176,7 +176,10 @@ interface SecretInputProps {
   required?: boolean
 }
 
-/** The manager never sends a secret back: an empty field keeps the one that it has. */
+/**
+ * Render the input for a secret. The manager never returns secrets, and an empty field keeps the stored
+ * value.
+ */
 function SecretInput({ label, secret, onChange, hint, placeholder, required }: SecretInputProps) {
   const { t } = useI18n()
   const isStored = secret?.known ?? false

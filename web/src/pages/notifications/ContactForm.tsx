@@ -19,7 +19,9 @@ const LANGUAGES = [
   { value: 'en', label: 'English' },
 ]
 
-/** A contact is tried before it is saved: the test takes what stands in the form. */
+/**
+ * Edit a contact. The test uses the current form values, so that a contact can be tested before it is saved.
+ */
 export function ContactForm({ initial, onClose }: { initial: Contact; onClose: () => void }) {
   const { t, localize } = useI18n()
   const [contact, setContact] = useState(initial)

@@ -112,7 +112,7 @@ export function Contacts({ contacts }: { contacts: Contact[] }) {
   )
 }
 
-/** What the other side said, word for word. */
+/** Show the response of the remote service verbatim. */
 export function TestResult({ result }: { result: TestResponse }) {
   const { t, localize } = useI18n()
   return (

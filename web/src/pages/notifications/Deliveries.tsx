@@ -20,7 +20,10 @@ const STATES: Record<string, Condition> = {
 }
 const PAGE_SIZE = 200
 
-/** What became of each message. What did not arrive is said as loudly as what failed. */
+/**
+ * List the delivery status of each notification. An undelivered notification is shown as prominently as a
+ * failure.
+ */
 export function Deliveries() {
   const { t, localize } = useI18n()
   const [state, setState] = useUrlParam('deliveries')

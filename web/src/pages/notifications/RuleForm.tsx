@@ -34,7 +34,7 @@ interface RuleFormProps {
   onClose: () => void
 }
 
-/** The sentence below the fields says what they mean together. */
+/** Edit a notification rule. A sentence below the fields summarizes their combined effect. */
 export function RuleForm({ initial, contacts, onClose }: RuleFormProps) {
   const { t, localize } = useI18n()
   const { clusters } = useSnapshot()

@@ -6,17 +6,17 @@ import { useI18n } from '../../i18n/format'
 import classes from './SettingRow.module.css'
 
 interface SettingRowProps {
-  /** Whose buttons these are, for those who do not see the line. */
+  /** The name of the setting, used in the accessible labels of the buttons. */
   name: string
   children: ReactNode
   disabled?: boolean
-  /** Before the other buttons. */
+  /** Rendered before the other buttons. */
   extraActions?: ReactNode
   onEdit?: () => void
   onRemove?: () => void
 }
 
-/** One setting of a list, with what can be done to it. */
+/** Render one entry of a list of settings, with its action buttons. */
 export function SettingRow({ name, children, disabled, extraActions, onEdit, onRemove }: SettingRowProps) {
   const { t } = useI18n()
   return (

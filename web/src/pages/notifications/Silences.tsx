@@ -16,7 +16,10 @@ const HOUR = 3_600_000
 const HOURS = [1, 4, 8, 24, 72, 168]
 const OPERATOR_ROLES = ['', 'Operator', 'Editor', 'Administrator']
 
-/** Quiet for a while: during maintenance nobody wants to be told. `?silence=CLUSTER/GROUP` opens the form for a group. */
+/**
+ * Manage silences, which suppress notifications for a time, for example during maintenance.
+ * `?silence=CLUSTER/GROUP` opens the form for a group.
+ */
 export function Silences() {
   const { t, localize, time } = useI18n()
   const { clusters } = useSnapshot()

@@ -1,4 +1,4 @@
-// The ways to a contact, as the forms know them.
+// The notification channels that the forms support.
 import { create } from '@bufbuild/protobuf'
 import {
   type Contact,
@@ -30,7 +30,7 @@ export function createChannel(channel: Channel): Contact['way'] {
   }
 }
 
-/** Where its messages go, as far as that is no secret. */
+/** Return the destination of a contact's notifications, without any secret part. */
 export function getDestination({ way: channel }: Contact): string {
   switch (channel.case) {
     case 'mail':

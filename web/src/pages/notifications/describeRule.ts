@@ -1,9 +1,9 @@
-// A rule as a sentence. Pure.
+// Pure functions that describe a notification rule in a sentence.
 import type { Contact, Hours, Rule } from '../../generated/hasys/manager/v1/manager_pb'
 
 type Translate = (key: string, values?: Record<string, unknown>) => string
 
-/** "Night shift: what is critical, in all groups, at any time". */
+/** Describe a rule, for example as "Night shift: what is critical, in all groups, at any time". */
 export function describeRule(
   rule: Rule,
   contacts: readonly Contact[],

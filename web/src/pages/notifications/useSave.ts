@@ -1,4 +1,4 @@
-// What the forms share: a call that is under way, and what it was answered.
+// State that the forms share: the pending call and its result.
 import { useQueryClient } from '@tanstack/react-query'
 import { useState } from 'react'
 
@@ -6,8 +6,11 @@ export const SETTINGS_KEY = ['notifications']
 export const SILENCES_KEY = ['silences']
 export const DELIVERIES_KEY = ['deliveries']
 
-/** `run` makes a call and keeps its answer, if there is one, as the data of `key`; false: it was refused, and `trouble` says
- * why. `renew`: what else is different then. */
+/**
+ * Return `run`, which makes a call and caches its response, if any, under `key`. If the call fails, `run`
+ * returns false and `errorMessage` holds the reason. A successful call also invalidates the query
+ * `invalidatedKey`.
+ */
 export function useSave(key: readonly string[], invalidatedKey?: readonly string[]) {
   const queryClient = useQueryClient()
   const [errorMessage, setErrorMessage] = useState('')

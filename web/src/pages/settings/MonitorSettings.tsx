@@ -16,11 +16,11 @@ import classes from './Settings.module.css'
 
 interface MonitorSettingsProps {
   formProps: Omit<ObjectFormProps, 'manifest' | 'onChange'>
-  /** Node that has the group now. */
+  /** The node that currently runs the group. */
   active: string
 }
 
-/** What is watched beside the steps, one below the other; one is open. */
+/** List the monitors of a group as an accordion, with at most one expanded. */
 export function MonitorSettings({ formProps, active }: MonitorSettingsProps) {
   const { t } = useI18n()
   const { getLabel } = useFieldLabels()
@@ -55,7 +55,7 @@ export function MonitorSettings({ formProps, active }: MonitorSettingsProps) {
           const invalid = faults.has(getManifestKey(monitor))
           const opened = index === openIndex
           return (
-            // biome-ignore lint/suspicious/noArrayIndexKey: a name may be typed anew, and the form must stay
+            // biome-ignore lint/suspicious/noArrayIndexKey: the name is editable, and the form must stay mounted
             <li key={index}>
               <UnstyledButton
                 className={classes.head}
@@ -107,7 +107,7 @@ export function MonitorSettings({ formProps, active }: MonitorSettingsProps) {
   )
 }
 
-/** The field that says what is watched. */
+/** Return the name of the field that determines what the monitor checks. */
 function getCheckType(spec: object): string | undefined {
   const message = SPECS.get('Monitor')
   const names = message ? (getUnions(message)[0]?.names ?? []) : []

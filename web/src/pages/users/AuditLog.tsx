@@ -7,7 +7,7 @@ import { useI18n } from '../../i18n/format'
 import classes from '../notifications/SettingRow.module.css'
 import { AUDIT_LOG_KEY } from './queryKeys'
 
-/** Who changed what in the manager. Changes in a cluster stand in its own history. */
+/** Show the audit log of the manager. Changes to a cluster are recorded in that cluster's own history. */
 export function AuditLog() {
   const { t, localize, time, fullTime } = useI18n()
   const log = useInfiniteQuery({

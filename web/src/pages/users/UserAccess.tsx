@@ -6,7 +6,7 @@ import { useI18n } from '../../i18n/format'
 import { type AccessSummary, buildGrantCommand, ROLES, type Role, summarizeAccess } from '../../state/access'
 import { useSnapshot } from '../../state/liveStore'
 
-/** What somebody may do in each cluster; where it is nothing, what to type so that he may. */
+/** Show a user's role in each cluster. Where the user has none, offer the command that grants one. */
 export function UserAccess({ user }: { user: Person }) {
   const { t } = useI18n()
   const getClusterName = useClusterName()
@@ -51,7 +51,10 @@ export function UserAccess({ user }: { user: Person }) {
   )
 }
 
-/** The manager gives no rights: an administrator of the cluster does, there. */
+/**
+ * Show the command that grants a role. The manager cannot grant roles, so a cluster administrator must run
+ * it.
+ */
 function GrantForm({ user, entries }: { user: Person; entries: Standing[] }) {
   const { t } = useI18n()
   const getClusterName = useClusterName()

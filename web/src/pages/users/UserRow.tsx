@@ -10,7 +10,7 @@ import { useSave } from '../notifications/useSave'
 import { AUDIT_LOG_KEY, USERS_KEY } from './queryKeys'
 import { UserAccess } from './UserAccess'
 
-/** Somebody, what he may do, and what an administrator can change about his account. */
+/** Show a user, their roles, and the actions that an administrator can take on the account. */
 export function UserRow({ user, onInvite }: { user: Person; onInvite: () => Promise<void> }) {
   const { t, localize, time } = useI18n()
   const isSelf = useVisitor().name === user.name
